@@ -146,7 +146,7 @@ const tellParent = (message: ChildMessage): void => {
 
 const WIDTH = {kind: 15, name: 24};
 
-const hooksIn = ({plugins, state, mountpoint}: DaemonConfig): Hooks => {
+const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hooks> => {
 	const memory = new HookMemory(path.join(state, 'hooks'));
 	const hooks = new Hooks({
 		directory: path.join(plugins, HOOKS_FOLDER),
@@ -156,7 +156,7 @@ const hooksIn = ({plugins, state, mountpoint}: DaemonConfig): Hooks => {
 		changed: silent,
 		log: silent,
 	});
-	hooks.renew(0);
+	await hooks.renew(0);
 	return hooks;
 };
 
@@ -170,7 +170,7 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	const validators = new Validators({directory, limitMs, onFailure: 'refuse', log: silent});
 	await validators.renew();
 	const {all} = validators;
-	const hooks = hooksIn(config);
+	const hooks = await hooksIn(config);
 	const problems = [...validators.problems, ...hooks.problems];
 	validators.end();
 	if (problems.length > 0)

@@ -58,6 +58,7 @@ class DaemonHooks {
 	#isToLook = false;
 	#lookDueMs = 0;
 	#problem: string | undefined;
+	#isStopped = false;
 
 	constructor(options: DaemonHooksOptions) {
 		this.#o = options;
@@ -82,12 +83,12 @@ class DaemonHooks {
 	 * Reads the folder again.
 	 * @returns whether the report on plugins has changed
 	 */
-	renew(): boolean {
-		const changed = this.#hooks.renew(performance.now());
-		if (!changed) return false;
+	async renew(): Promise<boolean> {
+		const changed = await this.#hooks.renew(performance.now());
+		if (!changed || this.#isStopped) return false;
 		this.#matches = matcherOf(this.#hooks.patterns);
 		this.#isToLook = true;
-		if (this.all.length === 0) void this.stop();
+		if (this.all.length === 0) void this.#rest();
 		else this.#end ??= repeat(ASKING, async () => this.#turn());
 		return true;
 	}
@@ -105,7 +106,13 @@ class DaemonHooks {
 		);
 	}
 
+	/** For good. */
 	async stop(): Promise<void> {
+		this.#isStopped = true;
+		await this.#rest();
+	}
+
+	async #rest(): Promise<void> {
 		this.#end?.();
 		this.#end = undefined;
 		this.#hooks.end();
@@ -208,7 +215,8 @@ export class Plugins implements Validation {
 	start(): void {
 		this.#expected = [];
 		this.#publish();
-		this.#hooks.renew();
+		// The validators are loaded already.
+		void this.#hooks.renew();
 		this.#end = repeat(LOOKING_AT_FOLDER, async () => this.#renew());
 	}
 
@@ -271,7 +279,7 @@ export class Plugins implements Validation {
 
 	async #renew(): Promise<void> {
 		try {
-			if (this.#hooks.renew()) this.#o.changed();
+			if (await this.#hooks.renew()) this.#o.changed();
 			if (!(await this.#validators.renew())) return;
 			this.#publish();
 			this.#o.changed();

@@ -1,5 +1,9 @@
-/** Reads a folder of plugins: which files are plugins, and which of them may be run. */
-import {closeSync, openSync, readdirSync, readSync, statSync, type Stats} from 'node:fs';
+/**
+ * Reads a folder of plugins: which files are plugins, and which of them may be run. The folder, or what its links lead to, may lie in the mount
+ * that this process serves: the main thread must never wait for it.
+ */
+import {type Stats} from 'node:fs';
+import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
 import {checkPatterns} from '../globs.ts';
 
@@ -40,8 +44,8 @@ const problemOfOwner = ({uid, mode}: Stats, self: number): string | undefined =>
 };
 
 /** Why no file of a folder may be run; undefined when they may. Throws when the folder does not exist. */
-export const problemOfFolder = (directory: string): string | undefined =>
-	problemOfOwner(statSync(directory), process.getuid?.() ?? 0);
+export const problemOfFolder = async (directory: string): Promise<string | undefined> =>
+	problemOfOwner(await stat(directory), process.getuid?.() ?? 0);
 
 /** Lines such as `# hekafs-paths: a b` in the head of a command. Pure. */
 export const settingsOf = (head: string): ReadonlyMap<string, string> =>
@@ -53,29 +57,33 @@ export const settingsOf = (head: string): ReadonlyMap<string, string> =>
 export const patternsOfCommand = ({settings}: PluginFile): ReturnType<typeof checkPatterns> =>
 	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? []);
 
-const headOf = (file: string): string => {
-	const fd = openSync(file, 'r');
+const headOf = async (file: string): Promise<string> => {
+	const handle = await open(file, 'r');
 	try {
-		const bytes = Buffer.alloc(HEAD_BYTES);
-		return bytes.toString('utf8', 0, readSync(fd, bytes));
+		const {buffer, bytesRead} = await handle.read(Buffer.alloc(HEAD_BYTES));
+		return buffer.toString('utf8', 0, bytesRead);
 	} finally {
-		closeSync(fd);
+		await handle.close();
 	}
 };
 
-const look = (directory: string, name: string, modules: boolean): PluginFile | PluginProblem | undefined => {
+const look = async (
+	directory: string,
+	name: string,
+	modules: boolean,
+): Promise<PluginFile | PluginProblem | undefined> => {
 	const file = join(directory, name);
-	const stat = statSync(file);
+	const stats = await stat(file);
 	const isModule = modules && MODULES.has(extname(name));
-	if (!stat.isFile() || (!isModule && (stat.mode & EXECUTABLE) === 0)) return undefined;
-	const problem = problemOfOwner(stat, process.getuid?.() ?? 0);
+	if (!stats.isFile() || (!isModule && (stats.mode & EXECUTABLE) === 0)) return undefined;
+	const problem = problemOfOwner(stats, process.getuid?.() ?? 0);
 	if (problem !== undefined) return {name, problem};
 	return {
 		name,
 		file,
 		kind: isModule ? 'module' : 'command',
-		stamp: [stat.ino, stat.size, stat.mtimeMs, stat.ctimeMs].join(' '),
-		settings: isModule ? new Map() : settingsOf(headOf(file)),
+		stamp: [stats.ino, stats.size, stats.mtimeMs, stats.ctimeMs].join(' '),
+		settings: isModule ? new Map() : settingsOf(await headOf(file)),
 	};
 };
 
@@ -83,14 +91,14 @@ const look = (directory: string, name: string, modules: boolean): PluginFile | P
  * The plugins of a folder, and the files that can't be used. A folder that does not exist is empty.
  * @param modules whether JavaScript that is not executable is a plugin
  */
-export const readFolder = (directory: string, modules = true): Folder => {
+export const readFolder = async (directory: string, modules = true): Promise<Folder> => {
 	const files: PluginFile[] = [];
 	const problems: PluginProblem[] = [];
 	let names: readonly string[];
 	try {
-		const problem = problemOfFolder(directory);
+		const problem = await problemOfFolder(directory);
 		if (problem !== undefined) return {files, problems: [{name: directory, problem}]};
-		names = readdirSync(directory).toSorted();
+		names = (await readdir(directory)).toSorted();
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {files, problems};
 		return {files, problems: [{name: directory, problem: `can't be read: ${String(error)}`}]};
@@ -98,7 +106,7 @@ export const readFolder = (directory: string, modules = true): Folder => {
 	for (const name of names) {
 		if (name.startsWith('.') || name.endsWith('~')) continue;
 		try {
-			const found = look(directory, name, modules);
+			const found = await look(directory, name, modules);
 			if (found === undefined) continue;
 			if ('problem' in found) problems.push(found);
 			else files.push(found);

@@ -2,8 +2,8 @@
  * The hooks of a folder: their settings, their runs, and the state of the files at the last successful one. Hooks are replaced when their
  * files change.
  */
-import {existsSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
-import {open, rename} from 'node:fs/promises';
+import {mkdirSync, readFileSync, rmSync} from 'node:fs';
+import {open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {matcherOf} from '../globs.ts';
 import {confine} from '../programs/confined.ts';
@@ -262,11 +262,16 @@ class Hook {
 	/** Ends it for good: one that gets its name later is a new hook, and runs for all its files. */
 	remove(): void {
 		this.end();
-		// The folder has a wrong mode for a while.
-		if (existsSync(this.#file.file)) return;
 		const {memory, log} = this.#o;
 		void this.#saving
-			.then(() => memory.forget(this.name))
+			.then(async () => {
+				// Else the folder has a wrong mode for a while.
+				const isThere = await stat(this.#file.file).then(
+					() => true,
+					() => false,
+				);
+				if (!isThere) memory.forget(this.name);
+			})
 			.catch((error: unknown) =>
 				log(`hook ${this.name}: what it has done can't be forgotten: ${String(error)}`),
 			);
@@ -347,8 +352,8 @@ export class Hooks {
 	 * Reads the folder again.
 	 * @returns whether the hooks, or the files that can't be used, have changed
 	 */
-	renew(nowMs: number): boolean {
-		const {files, problems} = this.#read();
+	async renew(nowMs: number): Promise<boolean> {
+		const {files, problems} = await this.#read();
 		let changed = this.#noteProblems(problems);
 		const names = new Set(files.map(({name}) => name));
 		for (const [name, hook] of this.#hooks) {
@@ -385,14 +390,14 @@ export class Hooks {
 	}
 
 	/** A user who can write to the outer folder can replace the inner one; that problem is reported with the validators. */
-	#read(): ReturnType<typeof readFolder> {
+	async #read(): ReturnType<typeof readFolder> {
 		const none = {files: [], problems: []};
 		try {
-			if (problemOfFolder(dirname(this.#o.directory)) !== undefined) return none;
+			if ((await problemOfFolder(dirname(this.#o.directory))) !== undefined) return none;
 		} catch {
 			return none;
 		}
-		return readFolder(this.#o.directory, false);
+		return await readFolder(this.#o.directory, false);
 	}
 
 	/** If a new version can't be used, the old one stays in use. */

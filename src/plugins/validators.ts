@@ -177,7 +177,7 @@ export class Validators {
 
 	/** Looks at the folder. @returns whether other validators are in use than before */
 	async renew(): Promise<boolean> {
-		const folder = readFolder(this.#o.directory);
+		const folder = await readFolder(this.#o.directory);
 		this.#noteProblems(folder);
 		const names = new Set(folder.files.map(({name}) => name));
 		const gone = [...this.#loaded.keys()].filter(name => !names.has(name));

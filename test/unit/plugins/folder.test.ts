@@ -11,7 +11,7 @@ test('the head of a command says its settings, whatever its comments look like',
 	t.deepEqual(Object.fromEntries(settingsOf(head)), {paths: 'a/* **/b', delay: '500', x: '', y: '1'});
 });
 
-test('modules and executables are plugins, other files are not; what others may write is left out', t => {
+test('modules and executables are plugins, other files are not; what others may write is left out', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-folder-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const file = (name: string, mode: number, text = ''): void => {
@@ -24,7 +24,7 @@ test('modules and executables are plugins, other files are not; what others may 
 	file('run', 0o755, '#!/bin/sh\n# hekafs-paths: x/* straße/*\n');
 	file('open.js', 0o664);
 	mkdirSync(join(directory, 'hooks.d'));
-	const {files, problems} = readFolder(directory);
+	const {files, problems} = await readFolder(directory);
 	t.deepEqual(
 		files.map(({name, kind}) => [name, kind]),
 		[
@@ -41,8 +41,8 @@ test('modules and executables are plugins, other files are not; what others may 
 	);
 	const before = files[0]!.stamp;
 	file('a.js', 0o644, 'another');
-	t.not(readFolder(directory).files[0]!.stamp, before);
+	t.not((await readFolder(directory)).files[0]!.stamp, before);
 	chmodSync(directory, 0o777);
-	t.regex(readFolder(directory).problems[0]!.problem, /may be written by others/);
-	t.deepEqual(readFolder(join(directory, 'absent')), {files: [], problems: []});
+	t.regex((await readFolder(directory)).problems[0]!.problem, /may be written by others/);
+	t.deepEqual(await readFolder(join(directory, 'absent')), {files: [], problems: []});
 });

@@ -3,6 +3,7 @@ import {chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, wr
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
+import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {readFolder, settingsOf, type PluginFile} from '../../../src/plugins/folder.ts';
 import {HookMemory, Hooks, hookSettings} from '../../../src/plugins/hooks.ts';
@@ -65,12 +66,12 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 		changed: () => undefined,
 		log: text => said.push(text),
 	});
-	t.false(hooks.renew(0));
+	t.false(await hooks.renew(0));
 	put('a', '# hekafs-paths: x/*');
 	put('b.js', '# hekafs-paths: y');
 	put('c', '');
 	writeFileSync(join(inner, 'README'), '# hekafs-paths: x');
-	t.true(hooks.renew(0));
+	t.true(await hooks.renew(0));
 	t.deepEqual(
 		hooks.all.map(({name}) => name),
 		['a', 'b.js'],
@@ -79,13 +80,13 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 		hooks.problems.map(({name}) => name),
 		['c'],
 	);
-	t.false(hooks.renew(0));
+	t.false(await hooks.renew(0));
 	put('a', '# hekafs-delay: never\n# hekafs-paths: x/*');
-	t.true(hooks.renew(0));
+	t.true(await hooks.renew(0));
 	t.deepEqual(hooks.patterns, ['x/*', 'y']);
 	t.regex(said.at(-1)!, /hook a can't be used: .*; the one before stays in use/);
 	put('a', '# hekafs-paths: z  ');
-	t.true(hooks.renew(0));
+	t.true(await hooks.renew(0));
 	t.deepEqual(hooks.patterns, ['z', 'y']);
 	t.deepEqual(
 		hooks.all.map(({facts}) => facts.state),
@@ -94,18 +95,18 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 	const memory = new HookMemory(join(outer, 'memory'));
 	await memory.write('a', new Map([['z', '1']]));
 	rmSync(join(inner, 'a'));
-	t.true(hooks.renew(0));
-	await new Promise(setImmediate);
+	t.true(await hooks.renew(0));
+	for (let tries = 0; memory.read('a').size > 0 && tries < 1000; tries++) await delay(5);
 	t.is(memory.read('a').size, 0, 'the next one of that name is a new hook');
 	chmodSync(outer, 0o777);
-	t.true(hooks.renew(0));
+	t.true(await hooks.renew(0));
 	t.is(hooks.all.length, 0);
 	chmodSync(outer, 0o755);
 	chmodSync(inner, 0o777);
-	t.true(hooks.renew(0));
+	t.true(await hooks.renew(0));
 	t.regex(hooks.problems[0]!.problem, /may be written by others/);
 	rmSync(inner, {recursive: true});
-	hooks.renew(0);
+	await hooks.renew(0);
 	t.deepEqual([hooks.all.length, hooks.problems.length], [0, 0]);
 });
 
@@ -128,10 +129,10 @@ test('what is remembered is read again, for nobody else to read; damaged or abse
 	t.is(readFileSync(join(directory, 'a.json'), 'utf8'), '{"format":1}');
 });
 
-test('the example is a hook', t => {
+test('the example is a hook', async t => {
 	// This file runs as dist/test/unit/plugins/hooks.test.js.
 	const directory = fileURLToPath(new URL('../../../../examples/hekafs.d/hooks.d', import.meta.url));
-	const {files} = readFolder(directory, false);
+	const {files} = await readFolder(directory, false);
 	t.deepEqual(
 		files.map(({name}) => name),
 		['haproxy'],
