@@ -23,6 +23,7 @@ stop_hekafsd() {
 	fi
 	# What a hekafsd that was killed leaves.
 	[ -n "$(noted hekafsd)" ] || return 0
+	end_anchor
 	our_gluster_processes | while IFS= read -r process; do end_process "$process" 10; done
 	for path in $(mounts_below "$mountpoint") $(mounts_below "$run"); do
 		umount -- "$path" 2>/dev/null || umount -l -- "$path" || fail "$path can't be unmounted" "See who uses it: fuser -vm $path" 1

@@ -51,6 +51,14 @@ hekafsd_pid() {
 	return 0
 }
 
+# Ends what keeps the mount of a hekafsd that was killed, for the next one.
+end_anchor() {
+	local pid
+	pid=$(sed -nE 's/.*"anchor":\{"pid":([0-9]+),.*/\1/p' "$run/anchor.json" 2>/dev/null)
+	[ -n "$pid" ] && [ "$(cat "/proc/$pid/comm" 2>/dev/null)" = hekafsd-anchor ] || return 0
+	end_process "$(identity "$pid")" 0
+}
+
 # The one module that is not in dist/bin is koffi, with its native part (4 MB).
 copy_program() {
 	rm -rf -- "$program"

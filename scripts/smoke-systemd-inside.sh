@@ -38,10 +38,14 @@ shell "a unit that needs the configuration gets it, as INSTALL.md says" 'cp /mnt
 shell "somebody has a lock" 'setsid flock /etc/hekafs/lock sh -c "exec 3>/etc/hekafs/open; while echo line >&3; do sleep 0.1; done" >/dev/null 2>&1 & sleep 1; ! flock -n /etc/hekafs/lock true'
 shell "dpkg upgrades it" "$main_pid >/tmp/pid && dpkg --force-unsafe-io -i /mnt/second.deb"
 shell "the new program runs" 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\""'
-shell "the lock is held, and the file is written to" '! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && sleep 1 && [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]'
+goes_on='! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && sleep 1 && [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]'
+shell "the lock is held, and the file is written to" "$goes_on"
 shell "a reload that can't take the settings says so and changes nothing" 'cp /etc/hekafs.conf /tmp/conf && echo "nonsense = 1" >>/etc/hekafs.conf && ! systemctl reload hekafsd && ! hfs_config reload 2>/tmp/why && grep nonsense /tmp/why && cp /tmp/conf /etc/hekafs.conf'
 shell "two reloads right after each other" 'systemctl reload hekafsd && systemctl reload hekafsd && ! flock -n /etc/hekafs/lock true'
-shell "all in the same process" "[ \$($main_pid) = \$(cat /tmp/pid) ] && pkill -f '[w]hile echo line'"
+shell "all in the same process" "[ \$($main_pid) = \$(cat /tmp/pid) ]"
+shell "a restart, too, keeps the lock and the open file" "systemctl restart hekafsd && [ \$($main_pid) != \$(cat /tmp/pid) ] && $goes_on"
+shell "it is killed once more" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/pid)"
+eventually "the next one goes on with both" "[ \$($main_pid) != \$(cat /tmp/pid) ] && $goes_on && pkill -f '[w]hile echo line'"
 eventually "healthy again" 'test -e /etc/hekafs/.hekafs/healthy'
 
 shell "umount stops what a line of fstab has mounted" 'systemctl stop hekafsd && echo "hekafs /etc/hekafs hekafs _netdev,nofail 0 0" >>/etc/fstab && systemctl daemon-reload && mount /etc/hekafs &&

@@ -1,6 +1,6 @@
 /** A hekafsd over a local directory, with every path and port its own, for tests of one machine. */
 import {type ChildProcess, spawn} from 'node:child_process';
-import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
+import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {type CommandOptions, type CommandResult, runCommand} from './run-command.ts';
@@ -64,9 +64,13 @@ export class LocalDaemon implements AsyncDisposable {
 		const parts: string[] = [];
 		for (const stream of [child.stdout, child.stderr])
 			stream.setEncoding('utf8').on('data', (text: string) => parts.push(text));
-		const ended = new Promise<Ended>(resolve =>
-			child.once('close', (exitCode, signal) => resolve({exitCode, signal})),
-		);
+		const ended = new Promise<Ended>(resolve => {
+			child.once('close', (exitCode, signal) => resolve({exitCode, signal}));
+			// The anchor of one that was killed keeps its output open, too.
+			child.once('exit', (exitCode, signal) => {
+				if (signal === 'SIGKILL') resolve({exitCode, signal});
+			});
+		});
 		const running = {child, output: () => parts.join(''), ended};
 		this.#running.push(running);
 		return running;
@@ -122,8 +126,17 @@ export class LocalDaemon implements AsyncDisposable {
 		}
 	}
 
+	/** Ends what a killed hekafsd has left for the next one: its mount is dead then. */
+	dropAnchor(): void {
+		const file = path.join(this.run, 'anchor.json');
+		if (!existsSync(file)) return;
+		const {anchor} = JSON.parse(readFileSync(file, 'utf8')) as {anchor: {pid: number; startTicks: string}};
+		if (existsSync(`/proc/${anchor.pid}`)) process.kill(anchor.pid, 'SIGKILL');
+	}
+
 	async [Symbol.asyncDispose](): Promise<void> {
 		await this.stop();
+		this.dropAnchor();
 		await this.exec(['umount', '-l', this.mountpoint]);
 		await this.exec(['chattr', '-i', this.mountpoint]);
 		rmSync(this.directory, {recursive: true, force: true});

@@ -76,6 +76,10 @@ const CHECKS = {
 		check: () => hasProgram('mkfs.xfs') && hasFilesystem('xfs'),
 	},
 	autofs: {missing: 'autofs in the kernel', check: () => hasFilesystem('autofs')},
+	ctdb: {
+		missing: 'the helper of the package ctdb',
+		check: () => existsSync('/usr/libexec/ctdb/ctdb_mutex_fcntl_helper'),
+	},
 	debhelper: {missing: 'dh (package debhelper)', check: () => hasProgram('dh')},
 	chromium: {missing: 'chromium', check: () => hasProgram('chromium')},
 	lintian: {missing: 'lintian', check: () => hasProgram('lintian')},

@@ -7,6 +7,7 @@ import {withReach} from '../doctor/observe-network.ts';
 import {Echo} from '../echo/echo.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
+import {startTicksOf} from '../posix/process-status.ts';
 import {readTls} from '../gluster/tls.ts';
 import {requireAllReady} from '../heal/all-ready.ts';
 import {Changes} from '../heal/changes.ts';
@@ -29,6 +30,7 @@ import {JournalCounter} from '../journal/journal-counter.ts';
 import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {type OverlayPlaces} from '../overlay/killed-overlay.ts';
 import {type LeftOverlay} from '../overlay/left-overlay.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
@@ -49,6 +51,8 @@ import {Cleanup, stopParts} from './stop-parts.ts';
 export interface Left {
 	/** Of the private mount, which goes on. */
 	readonly generation: Generation;
+	/** That hekafsd was killed, maybe in the midst of a change of the server set. */
+	readonly wasKilled: boolean;
 	readonly overlay: LeftOverlay;
 	/** When it was left, ms since 1970. */
 	readonly atMs: number;
@@ -56,6 +60,8 @@ export interface Left {
 	readonly heals: Heals | undefined;
 	/** Of its validators. */
 	readonly patterns: readonly string[];
+	/** The process that has repeated others' changes for one that was killed, and may be doing so. */
+	readonly echo?: number | undefined;
 }
 
 export interface Daemon {
@@ -301,13 +307,17 @@ const mount = async (
 		onProblem: log,
 	});
 
+/** Of the processes that other nodes use. */
+const filesOfServers = ({run}: DaemonConfig): readonly string[] =>
+	['brick', 'shd'].map(name => path.join(run, `${name}.pid`));
+
 /** Takes this daemon's directories, and removes what a killed one left there. Its bricks go on, since other nodes use them. */
 const takePlaces = async (config: DaemonConfig, left: Left | undefined): Promise<NodeStateStore> => {
 	takeInstanceLock('--run', config.run);
 	const stateStore = new NodeStateStore(config.state);
 	takeInstanceLock('--state', config.state);
-	const names = ['brick', 'shd', ...(left === undefined ? [] : [generationName(left.generation)])];
-	const keep = names.map(name => path.join(config.run, `${name}.pid`));
+	const ofMount = left && path.join(config.run, `${generationName(left.generation)}.pid`);
+	const keep = [...filesOfServers(config), ...(ofMount === undefined ? [] : [ofMount])];
 	const keepMount = left && generationDirectory(config.run, left.generation);
 	debug('process %d, up for %d ms', process.pid, Math.round(performance.now()));
 	debug('left by a killed one: %o', await cleanStale(config.run, {keep, keepMount}));
@@ -323,6 +333,17 @@ const untilDecided = async ({ports}: Node): Promise<void> => {
 	while (ports.gate.state === 'switching' && performance.now() < untilMs) await sleep(5);
 };
 
+const FORMER_ECHO_POLL_MS = 50;
+
+/** Until that process has ended, what it asks for must change nothing, as before. Resolves then. */
+const endOfFormerEcho = async (overlay: Overlay, pid: number): Promise<void> => {
+	const began = startTicksOf(pid);
+	if (began === undefined) return;
+	const dismiss = overlay.admitEcho(pid);
+	while (startTicksOf(pid) === began) await sleep(FORMER_ECHO_POLL_MS);
+	dismiss();
+};
+
 /** A local directory is ready when the overlay is. A cluster is looked for in the background. */
 const begin = async (
 	config: DaemonConfig,
@@ -332,6 +353,7 @@ const begin = async (
 ): Promise<void> => {
 	const {current} = node;
 	if (config.backend.kind === 'gluster') {
+		const formerEcho = left?.echo === undefined ? undefined : endOfFormerEcho(overlay, left.echo);
 		try {
 			if (current !== undefined) await node.ports.overlay.switchTo(current.generation, current, undefined);
 			loop.goOn(left?.heals);
@@ -351,7 +373,7 @@ const begin = async (
 		deadChanges.start();
 		fullDisk.start();
 		brickAges.start();
-		if (config.watchers) echo.start(left?.atMs);
+		if (config.watchers) echo.start(left?.atMs, formerEcho);
 		return;
 	}
 	node.current = new LocalMount(config.backend.directory);
@@ -363,12 +385,20 @@ const begin = async (
 const underWay = (): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
-		'something is under way: the server set or the mount changes, writes are refused, or a file waits for a validator',
+		'something is under way: the server set or the mount changes, writes are refused, or an operation takes long',
 		{remedy: 'Look with `hfs_config status`, and try again later.'},
 	);
 
-/** @throws HekafsError when the daemon can't start; nothing is left mounted or running then */
-export const compose = async (config: DaemonConfig, renewal: Renewing, left?: Left): Promise<Daemon> => {
+/**
+ * @param onMounted called before requests are served that another hekafsd has left; settles when that one's sockets are free
+ * @throws HekafsError when the daemon can't start; nothing is left mounted or running then
+ */
+export const compose = async (
+	config: DaemonConfig,
+	renewal: Renewing,
+	onMounted: (places: OverlayPlaces) => Promise<void>,
+	left?: Left,
+): Promise<Daemon> => {
 	await using stack = new Cleanup();
 	const stateStore = await takePlaces(config, left);
 	const self = await identify(config, stateStore);
@@ -415,7 +445,9 @@ export const compose = async (config: DaemonConfig, renewal: Renewing, left?: Le
 	stack.add(async () => parts.plugins.stop());
 	if (left !== undefined) {
 		const set = node.state?.set;
-		node.current = set && (await gluster.find(set, left.generation));
+		node.current = set && (await gluster.find(set, left.generation, left.wasKilled));
+		// What is left may be a mount of other servers.
+		if (node.current === undefined) await cleanStale(config.run, {keep: filesOfServers(config)});
 		// Whoever writes waits for the first look.
 		node.ports.gate.set({...node.ports.gate.view(), state: 'switching'});
 	}
@@ -432,8 +464,9 @@ export const compose = async (config: DaemonConfig, renewal: Renewing, left?: Le
 	}
 	stack.add(async () => overlay.unmount());
 	stack.add(async () => parts.echo.stop());
+	const free = onMounted(overlay.places);
 	await begin(config, parts, overlay, left);
-	const listening = listenAgain();
+	const listening = free.then(listenAgain);
 	if (left !== undefined) await parts.plugins.load();
 	parts.plugins.start();
 	parts.journal.start();
@@ -453,7 +486,14 @@ export const compose = async (config: DaemonConfig, renewal: Renewing, left?: Le
 			try {
 				if (!mayLeave()) throw underWay();
 				const {patterns} = parts.plugins;
-				note({generation: current.generation, overlay: taken, atMs: Date.now(), heals: loop.heals, patterns});
+				note({
+					generation: current.generation,
+					wasKilled: false,
+					overlay: taken,
+					atMs: Date.now(),
+					heals: loop.heals,
+					patterns,
+				});
 			} catch (error) {
 				overlay.goOn(taken);
 				throw error;

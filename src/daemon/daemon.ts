@@ -12,6 +12,8 @@ import {findMount} from '../gluster/mount-point.ts';
 import {readTls} from '../gluster/tls.ts';
 import {HookMemory, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
+import {type OverlayPlaces} from '../overlay/killed-overlay.ts';
+import {exitAtOnce} from '../posix/exec.ts';
 import {leaveProgramPages, trimMalloc} from '../posix/process-memory.ts';
 import {sendDatagram} from '../posix/sockets.ts';
 import {runThrough} from '../programs/command.ts';
@@ -19,10 +21,12 @@ import {confineThrough} from '../programs/confined.ts';
 import {Launcher} from '../programs/launcher.ts';
 import {type DaemonConfig, readSettings, settingsText} from '../settings/config.ts';
 import {untilSignal} from '../until-signal.ts';
+import {Anchorage} from './anchorage.ts';
 import {compose} from './compose.ts';
 import {logToStderr} from './log-line.ts';
 import {nameProcess} from './process-name.ts';
 import {Renewal} from './renewal.ts';
+import {mayHandOver, stampOfTls} from './restart.ts';
 import {STOP_DEADLINE_MS} from './stop-parts.ts';
 import {takeLeft} from './successor.ts';
 
@@ -186,6 +190,8 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	return [...all.map(lineOf('validator')), ...hooks.all.map(lineOf('hook'))].join('');
 };
 
+const log = logToStderr(process.env);
+
 /** How often unused memory is given back. (ADR-0046) */
 const TRIM_EVERY_MS = 120_000;
 
@@ -196,7 +202,6 @@ const trimMemory = (): void => {
 
 /** Logs limits of the kernel at the start: when it ends a mount because of them, no admin would think of them. */
 const tellTimeLimits = ({backend}: DaemonConfig): void => {
-	const log = logToStderr(process.env);
 	for (const text of timeLimitTexts(readRequestLimits(), backend.kind))
 		log(`${text}; to lift it: ${LIFT_TIME_LIMITS}, then start hekafsd again`);
 };
@@ -208,36 +213,57 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
 	// Before anything is mounted: a signal that ended the process during the start would leave a dead mount.
 	const signalled = untilSignal();
+	const tlsBefore = stampOfTls(config.tls);
 	// Before any program is started, which would get its files.
-	const left = takeLeft();
+	const renewed = takeLeft();
 	using launcher = new Launcher();
-	const renewal = new Renewal({run: config.run, settings, launcher});
+	// After that, since programs that hekafsd starts itself would get the files for a moment.
+	const anchorage = new Anchorage({run: config.run, settings, launcher, log});
+	if (renewed !== undefined) anchorage.inherit();
+	const left = renewed ?? (await anchorage.take(config.mountpoint));
+	const renewal = new Renewal({run: config.run, settings, launcher, anchorage});
 	void signalled.then(() => renewal.stop());
 	runThrough(launcher.run);
 	confineThrough(launcher.confine);
 	const manager = serviceManager(process.env, problem => process.stderr.write(`hekafsd: ${problem}\n`));
 	// The last one was sent by the hekafsd before.
-	if (left !== undefined) manager.alive();
-	let daemon = await compose(config, renewal, left);
+	if (renewed !== undefined) manager.alive();
+	let renewAnchor = (): void => undefined;
+	const onMounted = async (places: OverlayPlaces): Promise<void> => {
+		renewAnchor = () => anchorage.renew(places);
+		await anchorage.begin(places);
+	};
+	let daemon = await compose(config, renewal, onMounted, left);
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
 	tellParent({kind: 'mounted', text});
 	tellTimeLimits(config);
 	manager.ready(`mounted at ${config.mountpoint}`);
-	if (left === undefined) manager.alive();
-	const trimming = setInterval(trimMemory, TRIM_EVERY_MS);
+	if (renewed === undefined) manager.alive();
+	const trimming = setInterval(() => {
+		trimMemory();
+		renewAnchor();
+	}, TRIM_EVERY_MS);
 	renewal.started(daemon);
 	let why = await Promise.race([signalled, daemon.closed]);
 	while (why === 'renamed') {
 		process.stderr.write('hekafsd: glusterd has given this machine its UUID; beginning anew with it\n');
+		anchorage.end();
 		await daemon.stop();
-		daemon = await compose(config, renewal);
+		daemon = await compose(config, renewal, onMounted);
 		renewal.started(daemon);
 		why = await Promise.race([signalled, daemon.closed]);
 	}
 	clearInterval(trimming);
-	manager.stopping();
 	const killer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
+	if (
+		why === 'SIGTERM' &&
+		(await mayHandOver({...config, tlsBefore}, launcher.run)) &&
+		(await renewal.handOver())
+	)
+		exitAtOnce(EXIT.ok);
+	anchorage.end();
+	manager.stopping();
 	await daemon.stop();
 	clearTimeout(killer);
 	if (why === 'SIGTERM' || why === 'SIGINT') return EXIT.ok;

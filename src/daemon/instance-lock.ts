@@ -27,6 +27,15 @@ const writeNumber = (fd: number): void => {
 /** Descriptors by file: a daemon that starts anew in the same process already has its locks. */
 const held = new Map<string, number>();
 
+/** The files that are locked, and the descriptors that hold the locks. */
+export const instanceLocks = (): ReadonlyArray<readonly [file: string, fd: number]> => [...held];
+
+/** Takes over a lock whose process was killed. @param fd of the same open file */
+export const inheritInstanceLock = (file: string, fd: number): void => {
+	held.set(file, fd);
+	writeNumber(fd);
+};
+
 /**
  * Takes the lock of a directory, or refuses.
  * @param flag by which the directory was given

@@ -1,29 +1,22 @@
 /** `hfs_config reload`: the program and the settings, as they are now, take the place of this hekafsd without a user who notices. (ADR-0080) */
 import path from 'node:path';
-import {HekafsError} from '../errors.ts';
+import {setTimeout as delay} from 'node:timers/promises';
+import {describeError, errorCodeOf, HekafsError} from '../errors.ts';
 import {type Renewing} from '../http/carry-out-control.ts';
 import {type Launcher} from '../programs/launcher.ts';
+import {type Anchorage} from './anchorage.ts';
 import {type Daemon, type Left} from './compose.ts';
 import {logToStderr} from './log-line.ts';
-import {beginAnew, noteLeft} from './successor.ts';
+import {beginAnew, differenceOf, noteLeft} from './successor.ts';
 
 /** Longer than a start takes on a busy machine. */
 const CHECK_LIMIT_MS = 30_000;
-/** What is left to the next hekafsd lies at these places. Whether it could listen elsewhere is known only when it is too late. */
-const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
-
-const valueOf = (settings: string, key: string): string | undefined =>
-	new RegExp(`^${key} +(.*?)  +`, 'm').exec(settings)?.[1];
-
-/**
- * Whether a hekafsd with these settings can go on where another one stops.
- * @param before, after what `--check-config` prints
- * @returns why not
- */
-export const differenceOf = (before: string, after: string): string | undefined => {
-	const key = PLACES.find(each => valueOf(before, each) !== valueOf(after, each));
-	return key && `${key} is ${valueOf(after, key)} now, and was ${valueOf(before, key)}`;
-};
+/** How long a restart waits for what passes by itself. */
+const HAND_OVER_LIMIT_MS = 5000;
+const BUSY_POLL_MS = 100;
+/** The folder of plugins is read again and again, and `#settingsNow` names another one. The longest value decides about the columns. */
+const withoutPlugins = (settings: string): string =>
+	settings.replace(/^plugins .*\n/m, '').replaceAll(/ +/g, ' ');
 
 const refused = (why: string, remedy?: string): HekafsError =>
 	new HekafsError(
@@ -40,6 +33,7 @@ export interface RenewalOptions {
 	/** What `--check-config` printed when this hekafsd started. */
 	readonly settings: string;
 	readonly launcher: Launcher;
+	readonly anchorage: Pick<Anchorage, 'leave' | 'goOn'>;
 }
 
 export class Renewal implements Renewing {
@@ -63,18 +57,22 @@ export class Renewal implements Renewing {
 	}
 
 	async check(): Promise<void> {
+		const difference = differenceOf(this.#o.settings, await this.#settingsNow(CHECK_LIMIT_MS));
+		if (difference !== undefined)
+			throw refused(difference, 'That takes a restart: `systemctl restart hekafsd`.');
+	}
+
+	/** What `--check-config` of the next hekafsd prints. @throws HekafsError when it would not start */
+	async #settingsNow(timeoutMs: number): Promise<string> {
 		// Plugins that can't be used are no reason: they are left out, as at each start.
 		const settingsOnly = ['--check-config', '--plugins', path.join(this.#o.run, 'none')];
 		const args = [...process.execArgv, ...process.argv.slice(1), ...settingsOnly];
-		const {launcher, settings} = this.#o;
-		const {exitCode, stdout, stderr} = await launcher.run(process.execPath, args, {
-			timeoutMs: CHECK_LIMIT_MS,
+		const {exitCode, stdout, stderr} = await this.#o.launcher.run(process.execPath, args, {
+			timeoutMs,
 		});
 		// It names the remedy, too.
 		if (exitCode !== 0) throw refused(stderr.trim().replace(/^hekafsd: /, '') || `exit code ${exitCode}`);
-		const difference = differenceOf(settings, stdout);
-		if (difference !== undefined)
-			throw refused(difference, 'That takes a restart: `systemctl restart hekafsd`.');
+		return stdout;
 	}
 
 	async begin(): Promise<void> {
@@ -87,6 +85,32 @@ export class Renewal implements Renewing {
 		} catch (error) {
 			this.#hasBegun = false;
 			throw error;
+		}
+	}
+
+	/**
+	 * Leaves the mount to the hekafsd that the service manager is about to start.
+	 * @returns whether this process may end at once, without an orderly stop
+	 */
+	async handOver(): Promise<boolean> {
+		const daemon = this.#daemon;
+		if (daemon === undefined || this.#hasBegun) return false;
+		try {
+			// GlusterFS has read some of them, too.
+			const now = await this.#settingsNow(HAND_OVER_LIMIT_MS);
+			if (withoutPlugins(now) !== withoutPlugins(this.#o.settings)) return false;
+			for (const endMs = performance.now() + HAND_OVER_LIMIT_MS; ;)
+				try {
+					const endRest = await daemon.leave(left => this.#leaveByAnchor(left));
+					await endRest();
+					return true;
+				} catch (error) {
+					if (errorCodeOf(error) !== 'HEKAFS_BUSY' || performance.now() > endMs) throw error;
+					await delay(BUSY_POLL_MS);
+				}
+		} catch (error) {
+			logToStderr(process.env)(`what is open can't be left to the next hekafsd: ${describeError(error)}`);
+			return false;
 		}
 	}
 
@@ -103,5 +127,16 @@ export class Renewal implements Renewing {
 	#note(left: Left): void {
 		if (this.#isStopping) throw busy('hekafsd is stopping');
 		noteLeft(this.#o.run, left);
+		// If the next one is killed before it serves.
+		this.#leaveByAnchor(left);
+	}
+
+	#leaveByAnchor(left: Left): void {
+		try {
+			this.#o.anchorage.leave(left);
+		} catch (error) {
+			this.#o.anchorage.goOn();
+			throw error;
+		}
 	}
 }

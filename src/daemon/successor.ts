@@ -11,8 +11,24 @@ import {descriptorsOf} from '../overlay/left-overlay.ts';
 import {type Left} from './compose.ts';
 
 /** Another number for another form of `Left`: a hekafsd takes nothing over that it does not know. */
-const FORMAT = 1;
+export const FORMAT = 2;
 const STANDARD_STREAMS = [0, 1, 2];
+
+/** What is left to the next hekafsd lies at these places. Whether it could listen elsewhere is known only when it is too late. */
+const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
+
+const valueOf = (settings: string, key: string): string | undefined =>
+	new RegExp(`^${key} +(.*?)  +`, 'm').exec(settings)?.[1];
+
+/**
+ * Whether a hekafsd with these settings can go on where another one stops.
+ * @param before, after what `--check-config` prints
+ * @returns why not
+ */
+export const differenceOf = (before: string, after: string): string | undefined => {
+	const key = PLACES.find(each => valueOf(before, each) !== valueOf(after, each));
+	return key && `${key} is ${valueOf(after, key)} now, and was ${valueOf(before, key)}`;
+};
 
 /** `format` and `descriptors` never change their form. */
 interface Note {

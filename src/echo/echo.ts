@@ -86,12 +86,18 @@ export class Echo {
 		this.#reactions = new Reactions(options.files, path => this.#isWatchedAt(path));
 	}
 
-	/** @param missingSinceMs since when nobody has told what others have changed, ms since 1970; undefined: nobody was told before */
-	start(missingSinceMs?: number): void {
+	/**
+	 * @param missingSinceMs since when nobody has told what others have changed, ms since 1970; undefined: nobody was told before
+	 * @param former settles when the process of an earlier hekafsd has ended: the overlay listens to one at a time
+	 */
+	start(missingSinceMs?: number, former?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
 		this.#end = repeat(
 			() => (this.#isWatched || this.#waiting.length > 0 ? TELLING : NOBODY_WATCHING),
-			async () => this.#turn(),
+			async () => {
+				await former;
+				await this.#turn();
+			},
 		);
 	}
 

@@ -1,6 +1,6 @@
 /** The state that a session's threads share: counters, and the table of requests in flight, one slot per worker. */
 import {steadyMs} from '../steady-clock.ts';
-import {OPCODE_LIMIT} from './wire/abi.ts';
+import {isRelease, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended; the cell holds the index, 0 while it runs. */
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
@@ -33,6 +33,7 @@ const COUNTED = 5;
 const REQUESTS = 6;
 const LIFE = 7;
 const CLIENT = 8;
+const HANDLE = 9;
 const SLOT_CELLS = 16;
 
 /** A worker's life. */
@@ -233,6 +234,7 @@ export class Control {
 	 * Records the request that this worker now runs.
 	 * @param sinceMs when it was read from the device, by `now`
 	 * @param client as in `InFlight`
+	 * @param fh the file handle; -1: it has none
 	 */
 	begin(
 		slot: number,
@@ -241,6 +243,7 @@ export class Control {
 		opcode: number,
 		sinceMs: number,
 		client = 0,
+		fh = -1,
 	): void {
 		const cells = this.#cells;
 		const at = this.#slot(slot);
@@ -249,6 +252,7 @@ export class Control {
 		cells[at + REQUEST_OPCODE] = opcode;
 		cells[at + STARTED] = sinceMs;
 		cells[at + CLIENT] = client;
+		cells[at + HANDLE] = fh;
 		Atomics.store(cells, at + STATE, ((cells[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
 	}
 
@@ -275,6 +279,33 @@ export class Control {
 	runningMark(slot: number): number {
 		const state = Atomics.load(this.#cells, this.#slot(slot) + STATE);
 		return (state & CODE_MASK) === IDLE ? 0 : state;
+	}
+
+	/** Whether the kernel has given out the request that runs in this slot a second time, since the first process was killed. */
+	isRepeated(slot: number): boolean {
+		return this.#cells[this.#slot(slot) + UNIQUE_HIGH]! < 0;
+	}
+
+	/** The handles that are being released now. */
+	get released(): readonly number[] {
+		const cells = this.#cells;
+		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slot(slot)).flatMap(at => {
+			const isReleasing =
+				(cells[at + STATE]! & CODE_MASK) === RUNNING && isRelease(cells[at + REQUEST_OPCODE]!);
+			return isReleasing ? [cells[at + HANDLE]!] : [];
+		});
+	}
+
+	/** The highest number of a request that any worker has run. */
+	get newest(): bigint {
+		let newest = 0n;
+		for (let slot = 0; slot < this.maxWorkers; slot++) {
+			const at = this.#slot(slot);
+			const [low, high] = [this.#cells[at + UNIQUE_LOW]! >>> 0, this.#cells[at + UNIQUE_HIGH]! & 0x7fff_ffff];
+			const number = (BigInt(high) << 32n) | BigInt(low);
+			if (number > newest) newest = number;
+		}
+		return newest;
 	}
 
 	countRequest(slot: number): void {

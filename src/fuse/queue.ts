@@ -51,6 +51,22 @@ export const mustNotBeRefused = (opcode: number): boolean =>
 	opcode === OPCODE.FORGET ||
 	opcode === OPCODE.BATCH_FORGET;
 
+/**
+ * Where the requests of that kind lie in the bytes of a queue, for who can't use its methods.
+ * @param cells of `QueueBuffers`
+ */
+export const placesIn = (
+	cells: SharedArrayBuffer,
+	{slots, slotSize}: Pick<QueueBuffers, 'slots' | 'slotSize'>,
+	isWanted: (opcode: number) => boolean,
+): readonly number[] => {
+	const words = new Int32Array(cells);
+	const order = words.subarray(HEADER_CELLS, HEADER_CELLS + words[COUNT]!);
+	return [...order]
+		.filter(slot => isWanted(words[HEADER_CELLS + 2 * slots + slot * META_CELLS + REQUEST_OPCODE]!))
+		.map(slot => slot * slotSize);
+};
+
 export interface Taken {
 	/** Bytes of the request, now in the caller's buffer. */
 	readonly length: number;

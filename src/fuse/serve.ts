@@ -240,9 +240,9 @@ class ServingThread {
 	 * @returns false when the request now waits for a lock
 	 */
 	#executeRecorded(sinceMs: number): boolean {
-		const {uniqueLow, uniqueHigh, opcode} = this.#request;
+		const {uniqueLow, uniqueHigh, opcode, fh} = this.#request;
 		const {pid} = this.#dispatcher.caller;
-		this.#control.begin(this.#context.slot, uniqueLow, uniqueHigh, opcode, sinceMs, pid);
+		this.#control.begin(this.#context.slot, uniqueLow, uniqueHigh, opcode, sinceMs, pid, fh);
 		this.#turn.begin(opcode);
 		const began = performance.now();
 		let result = this.#runOperation();

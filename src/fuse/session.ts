@@ -17,6 +17,13 @@ import {
 	tearDown,
 } from './device.ts';
 import {type AnswerError} from './interrupts.ts';
+import {
+	type LeftSession,
+	placesOfSession,
+	recallRequests,
+	type SessionPlaces,
+	takeAll,
+} from './killed-session.ts';
 import {createLockWaitBuffers} from './lock-waits.ts';
 import {Notifier} from './notifier.ts';
 import {WorkerPool} from './pool.ts';
@@ -27,15 +34,6 @@ import {addUp, createTallyBuffer, type Tallied, Tally} from './tally.ts';
 import {TICK_MS, Watchdog} from './watchdog.ts';
 import {type OpcodeName, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeErrorReply} from './wire/reply.ts';
-
-/** What one process leaves to the next, which serves the same mount. */
-export interface LeftSession {
-	/** Of the device. */
-	readonly fd: number;
-	readonly connection: number;
-	/** Requests of clients that wait for a lock, in base64. */
-	readonly waiting: readonly string[];
-}
 
 export interface SessionOptions {
 	/** A mount that an earlier process has left to this one, served from `goOn` on; undefined: a new one is made. */
@@ -129,6 +127,8 @@ export interface SessionStats {
 export interface Session extends AsyncDisposable {
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;
+	/** Where the next process finds what it needs if this one is killed. */
+	readonly places: SessionPlaces;
 	/** Resolves with the reason when the kernel sends no more requests. */
 	readonly closed: Promise<EndReason>;
 	readonly notifier: Notifier;
@@ -166,6 +166,7 @@ const timeout = (ms: number): Promise<void> => new Promise(resolve => setTimeout
 class FuseSession implements Session {
 	readonly closed: Promise<EndReason>;
 	readonly notifier: Notifier;
+	readonly places: SessionPlaces;
 	readonly #fd: number;
 	readonly #connection: FuseConnection;
 	readonly #settings: Settings;
@@ -201,6 +202,12 @@ class FuseSession implements Session {
 			settings.maxWrite + READ_BUFFER_SLACK,
 		);
 		const lockWaits = createLockWaitBuffers();
+		this.places = placesOfSession(
+			{fd, connection: connection.number},
+			controlBuffer,
+			queueBuffers,
+			lockWaits.parked,
+		);
 		const turn = (this.#turn = createTurnBuffer());
 		const tally = (this.#tally = createTallyBuffer(settings.maxWorkers));
 		const control = (this.#control = new Control(controlBuffer));
@@ -253,7 +260,8 @@ class FuseSession implements Session {
 
 	/** Starts the steady workers and waits until they serve. */
 	async start(): Promise<void> {
-		this.#take(this.#settings.left?.waiting ?? []);
+		const {left} = this.#settings;
+		if (left !== undefined) this.#take(recallRequests(left, message => write(this.#fd, message)));
 		this.#pool.start(STEADY_WORKERS);
 		if (this.#pool.size < STEADY_WORKERS) {
 			const why = 'the mount was not served: no memory or threads are left';
@@ -306,11 +314,7 @@ class FuseSession implements Session {
 			this.goOn();
 			return undefined;
 		}
-		const waiting: string[] = [];
-		const request = Buffer.alloc(READ_BUFFER_SLACK);
-		for (let taken = this.#parked.pop(request); taken !== undefined; taken = this.#parked.pop(request))
-			waiting.push(request.toString('base64', 0, taken.length));
-		return {fd: this.#fd, connection: this.connection, waiting};
+		return {fd: this.#fd, connection: this.connection, waiting: takeAll(this.#parked)};
 	}
 
 	goOn(left?: LeftSession): void {

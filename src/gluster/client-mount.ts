@@ -6,7 +6,7 @@ import {rm} from 'node:fs/promises';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {FuseConnection} from '../posix/mount.ts';
-import {pidFileOf, startDaemon, stopDaemon, volfilePathOf} from './daemon.ts';
+import {pidFileOf, runningWith, startDaemon, stopDaemon, volfilePathOf} from './daemon.ts';
 import {
 	findMount,
 	GLUSTER_MOUNT_TYPE,
@@ -239,9 +239,12 @@ export const mountGeneration = async (o: MountOptions): Promise<ClientMount> => 
 	}
 };
 
-/** The mount that an earlier process has made with these options; undefined when it is gone. */
-export const findGeneration = async (o: MountOptions): Promise<ClientMount | undefined> => {
-	const process = await findProcess(pidFileOf(o));
+/**
+ * The mount that an earlier process has made with these options; undefined when it is gone.
+ * @param isExact whether its volfile must be the same, too: only then are the servers certainly these
+ */
+export const findGeneration = async (o: MountOptions, isExact: boolean): Promise<ClientMount | undefined> => {
+	const process = isExact ? await runningWith(o, o.volfile) : await findProcess(pidFileOf(o));
 	const mount = findMount(o.directory);
 	return process !== undefined && isOurs(mount) ? new GlusterMount(o, process, mount) : undefined;
 };

@@ -8,11 +8,11 @@ import {findGlusterMounts, removeMountPoint, takeAway} from './mount-point.ts';
 import {
 	findProcess,
 	findProcessesBelow,
-	readOrNothing,
 	type StopOptions,
 	stopProcess,
 	type VerifiedProcess,
 } from './process.ts';
+import {readOrNothing} from '../posix/process-status.ts';
 
 /** The first letter of a line: E error, C critical, A alert, M emergency; W, N, I, D, T are less severe. */
 interface LogLine {

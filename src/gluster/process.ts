@@ -1,9 +1,9 @@
 /** Our GlusterFS processes: found by pid file and verified by their command line before they get a signal. */
-import {readFileSync} from 'node:fs';
 import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
+import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
 
 export interface VerifiedProcess {
 	readonly pid: number;
@@ -38,28 +38,6 @@ export const pidFileOfCommandLine = (text: string): string | undefined => {
 	const at = args.indexOf('-p');
 	return at === -1 ? undefined : args[at + 1];
 };
-
-/** @param text content of /proc/PID/stat. @returns undefined for a process that has ended (zombie, dead) */
-export const parseStartTicks = (text: string): string | undefined => {
-	// The second field, the name in parentheses, may itself hold spaces and parentheses. proc_pid_stat(5).
-	const fields = text.slice(text.lastIndexOf(')') + 2).split(' ');
-	const [state] = fields;
-	return state === 'Z' || state === 'X' ? undefined : fields[19];
-};
-
-/**
- * Reads a small file in the run directory or in /proc. Synchronously, without Node's thread pool: these reads at each turn of the loop were a third
- * of the work of an idle `hekafsd`.
- */
-export const readOrNothing = (path: string): string => {
-	try {
-		return readFileSync(path, 'utf8');
-	} catch {
-		return '';
-	}
-};
-
-const startTicksOf = (pid: number): string | undefined => parseStartTicks(readOrNothing(`/proc/${pid}/stat`));
 
 /** Whether the process has the same directory at that path: another mount namespace may have a different one of that name. */
 const seesSameDirectory = async (pid: number, directory: string): Promise<boolean> => {

@@ -26,7 +26,7 @@ import {
 import {ChangeMarks, mendHalfMade} from '../gluster/cut-changes.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
 import {runningWith} from '../gluster/daemon.ts';
-import {readOrNothing} from '../gluster/process.ts';
+import {readOrNothing} from '../posix/process-status.ts';
 import {type Bricks, type GenerationMount, type Heals, type Mounts} from './ports.ts';
 import {HekafsError} from '../errors.ts';
 import {formatBrickClock} from '../membership/brick-clock.ts';
@@ -159,9 +159,9 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	/** The mount that the hekafsd before has left; undefined when it is gone. The next one gets a later number. */
-	async find(set: ServerSet, generation: Generation): Promise<GenerationMount | undefined> {
+	async find(set: ServerSet, generation: Generation, isExact: boolean): Promise<GenerationMount | undefined> {
 		this.#generation = Math.max(this.#generation, generation);
-		const mount = await findGeneration(this.#mountOptions(set, generation));
+		const mount = await findGeneration(this.#mountOptions(set, generation), isExact);
 		return mount && this.#use(set, generation, mount);
 	}
 

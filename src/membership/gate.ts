@@ -75,6 +75,11 @@ export class GateReader {
 		};
 	}
 
+	/** How many ms ago the main thread last renewed the lease. */
+	get renewedMsAgo(): number {
+		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.cells, LEASE_UNTIL)) | 0);
+	}
+
 	/** When the filesystem was last seen with all its servers, and nothing to heal, by `steadyS`; 0: never. */
 	get wholeAtS(): number {
 		return Atomics.load(this.cells, WHOLE_AT);

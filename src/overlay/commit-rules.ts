@@ -27,6 +27,12 @@ export class CommitRules {
 		return Atomics.load(this.#words, LENGTH) > 0;
 	}
 
+	/** What was published last. */
+	get patterns(): readonly string[] {
+		const text = Buffer.from(this.#text.subarray(0, Atomics.load(this.#words, LENGTH))).toString();
+		return text === '' ? [] : text.split('\n');
+	}
+
 	/** Main thread. @param patterns as src/globs.ts takes them; none: no file is validated */
 	publish(patterns: readonly string[]): void {
 		const text = Buffer.from(patterns.join('\n'));
@@ -49,9 +55,9 @@ export class CommitRules {
 		for (;;) {
 			const sequence = Atomics.load(this.#words, SEQUENCE);
 			if (sequence === this.#seen) return;
-			const text = Buffer.from(this.#text.subarray(0, Atomics.load(this.#words, LENGTH))).toString();
+			const {patterns} = this;
 			if ((sequence & 1) === 1 || Atomics.load(this.#words, SEQUENCE) !== sequence) continue;
-			this.#matches = matcherOf(text === '' ? [] : text.split('\n'));
+			this.#matches = matcherOf(patterns);
 			this.#seen = sequence;
 		}
 	}

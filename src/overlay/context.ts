@@ -48,6 +48,8 @@ export interface ContextParts {
 	readonly times: CacheTimes;
 	/** For `Absentees`. */
 	readonly absent: SharedArrayBuffer;
+	/** The inode number in the backing. */
+	readonly inoOf: (nodeid: number) => bigint;
 }
 
 /** A lookup takes longer when the private mount's kernel has not cached the name. */
@@ -81,6 +83,7 @@ export class Context {
 	readonly left: LeftNames;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
+	readonly inoOf: (nodeid: number) => bigint;
 	readonly #toldNames: ToldNames;
 	readonly #absentees: Absentees;
 	/** The attributes of the current answer. */
@@ -106,6 +109,7 @@ export class Context {
 		this.left = parts.left;
 		this.memoryOpens = parts.memoryOpens;
 		this.times = parts.times;
+		this.inoOf = parts.inoOf;
 		this.#toldNames = parts.toldNames;
 		this.#absentees = new Absentees(parts.absent, parts.freshness);
 	}

@@ -66,6 +66,11 @@ export class CurrentRoot {
 		return Atomics.load(this.#cells, GENERATION);
 	}
 
+	/** That of the mount in use, also while a copy replaces it; 0: there is none. */
+	get mountGeneration(): number {
+		return Atomics.load(this.#cells, MOUNT);
+	}
+
 	/** Whether the mount in use is itself a FUSE filesystem (as a rule GlusterFS), also while a copy replaces it. */
 	get isFuse(): boolean {
 		return Atomics.load(this.#cells, IS_FUSE) === 1;

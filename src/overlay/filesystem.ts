@@ -54,6 +54,8 @@ export interface FilesystemOptions {
 	/** Whether the request that this thread carries out has been answered by another one. */
 	readonly isAnswered: () => boolean;
 	/** As in `GuardOptions`. */
+	readonly isRepeated: () => boolean;
+	/** As in `GuardOptions`. */
 	readonly onCutOff: () => void;
 	/** Directory of the copies; undefined: there are none. */
 	readonly copyDirectory: string | undefined;
@@ -95,8 +97,8 @@ const withValidators = (
 /** The operations of one thread. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {inodes, kept, handles, held, directories, root, gate, board, told, lateOpens} = options.tables;
-	const {writeWaitMs: waitMs, isAnswered, onCutOff} = options;
-	const guard = new Guard({gate, root, waitMs, isAnswered, onCutOff});
+	const {writeWaitMs: waitMs, isAnswered, isRepeated, onCutOff} = options;
+	const guard = new Guard({gate, root, waitMs, isAnswered, isRepeated, onCutOff});
 	const {freshness, times} = options;
 	const asked = new AskedNames(options.tables.asked, freshness);
 	const nodes = new Nodes(inodes, handles, directories, freshness, asked);

@@ -54,6 +54,8 @@ export interface GuardOptions {
 	readonly waitMs: number;
 	/** Whether the client has been told that its request failed, or is gone: it must not find it carried out later. */
 	readonly isAnswered?: () => boolean;
+	/** Whether a process that was killed may have carried out this request. */
+	readonly isRepeated?: () => boolean;
 	/** Called when the mount has lost a server, or its process: the loop may not know it yet. */
 	readonly onCutOff?: () => void;
 }
@@ -75,12 +77,15 @@ export class Guard {
 	isCompleting = false;
 	/** As in `GuardOptions`. */
 	readonly isAnswered: () => boolean;
+	/** As in `GuardOptions`. */
+	readonly isRepeated: () => boolean;
 
-	constructor({gate, root, waitMs, isAnswered, onCutOff}: GuardOptions) {
+	constructor({gate, root, waitMs, isAnswered, isRepeated, onCutOff}: GuardOptions) {
 		this.#gate = gate;
 		this.#root = root;
 		this.waitMs = waitMs;
 		this.isAnswered = isAnswered ?? (() => false);
+		this.isRepeated = isRepeated ?? (() => false);
 		this.#onCutOff = onCutOff ?? (() => undefined);
 	}
 
@@ -109,14 +114,16 @@ export class Guard {
 	 */
 	mutate<T>(run: (generation: number) => T, inspect?: Inspect<T>): T | number {
 		if (this.memoryOnly) return -EROFS;
-		let lost: T | number | undefined;
+		// Its answer was lost with the process that has made the first try.
+		let lost: T | number | undefined = this.isRepeated() ? -EIO : undefined;
+		if (lost !== undefined && inspect === undefined) return lost;
 		let patience: Patience | undefined;
 		for (;;) {
 			const generation = this.#enter();
 			if (generation === 0) return lost ?? -EROFS;
 			let result: T | number;
 			try {
-				const found = lost === undefined ? NOT_DONE : inspect!(generation);
+				const found: Found<T> = lost === undefined ? NOT_DONE : inspect!(generation);
 				if (found === UNKNOWN) return -EIO;
 				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
 				result = found === NOT_DONE ? run(generation) : found;

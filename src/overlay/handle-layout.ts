@@ -40,7 +40,7 @@ export const LENGTH = 12;
 /** Next handle in the node's hash chain, or in the free list. */
 export const NEXT = 13;
 /** 1: a socket keeps the file open, and its descriptor stands here (src/posix/sockets.ts). */
-const PARKED = 14;
+export const PARKED = 14;
 /** The epoch of connections since which all bricks know the handle's locks (held-locks.ts). */
 export const SINCE = 15;
 /** A lock word, held while the handle's locks change. */
@@ -63,6 +63,9 @@ export const WATCHED = 4;
 /** 1: there may be locks (held-locks.ts). */
 export const LOCKED = 5;
 
+/** With which sequence number slots begin: the kernel may still name handles of an earlier process. */
+const FIRST_SEQUENCE = 6;
+
 export const SLOT_BITS = 16;
 export const SLOT_MASK = (1 << SLOT_BITS) - 1;
 const SEQUENCE_MASK = (1 << 14) - 1;
@@ -81,9 +84,14 @@ export const createHandleCells = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(
 		(Math.min(capacity, HANDLES_MAX) * WORDS + BUCKETS) * Int32Array.BYTES_PER_ELEMENT,
 	);
+	new Int32Array(buffer).set([Math.trunc(Date.now() / 1000) & SEQUENCE_MASK], FIRST_SEQUENCE);
 	new Int32Array(buffer)[UNTOUCHED] = 1;
 	return buffer;
 };
+
+/** How much of the table has ever been used. @param cells the first ones of the table */
+export const usedHandleBytes = (cells: Int32Array): number =>
+	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
 
 const putOwner = (cells: Int32Array, at: number, owner: bigint): void => {
 	cells[at + OWNER_LOW] = Number(BigInt.asIntN(32, owner));
@@ -141,7 +149,7 @@ export const writeHandle = (
 	block: number,
 	length: number,
 ): void => {
-	cells[at + SEQUENCE] = (cells[at + SEQUENCE]! + 1) & SEQUENCE_MASK;
+	cells[at + SEQUENCE] = ((cells[at + SEQUENCE]! || cells[FIRST_SEQUENCE]!) + 1) & SEQUENCE_MASK;
 	cells[at + STATE] = STATE_OPEN;
 	cells[at + KIND] = HANDLE_KINDS[handle.kind];
 	cells[at + NODE] = handle.nodeid;

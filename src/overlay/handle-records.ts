@@ -2,8 +2,10 @@
 import {
 	BLOCK,
 	BUCKETS,
+	DESCRIPTOR,
 	FLOCK,
 	FREE_HEAD,
+	GENERATION,
 	HANDLE_KINDS,
 	type Handle,
 	type HandleBuffers,
@@ -13,12 +15,14 @@ import {
 	LOCKED_BY,
 	NEXT,
 	ownerOf,
+	PARKED,
 	readHandle,
 	SEQUENCE,
 	SINCE,
 	SLOT_BITS,
 	SLOT_MASK,
 	STATE,
+	STATE_FREE,
 	STATE_OPEN,
 	unparkHandle,
 	UNTOUCHED,
@@ -44,6 +48,37 @@ export interface HandleRecord extends Handle {
 	/** Of a `text`, in base64. */
 	readonly text: string | null;
 }
+
+/** Frees the handles with these numbers, and those for locks that came through them, in the table of a killed process. */
+export const release = (buffers: HandleBuffers, released: readonly number[]): void => {
+	const cells = new Int32Array(buffers.handles);
+	const texts = new Slab(buffers.texts);
+	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
+		const [state, block] = [cells[at + STATE], cells[at + BLOCK]!];
+		const isLock = cells[at + KIND] === HANDLE_KINDS.lock && block !== 0;
+		if (state !== STATE_OPEN) continue;
+		const via = isLock
+			? decodeLocks(Buffer.from(texts.view(block, cells[at + LENGTH]!))).via
+			: readHandle(cells, at).fh;
+		if (released.includes(via)) cells[at + STATE] = STATE_FREE;
+	}
+};
+
+/**
+ * Replaces the descriptors in the table of a killed process.
+ * @param take gets one of them, and returns one of this process for the same file, or a negative errno: then the file is opened anew when the
+ * handle is used
+ */
+export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): void => {
+	const cells = new Int32Array(buffers.handles);
+	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
+		const isOpen = cells[at + STATE] === STATE_OPEN && cells[at + KIND] !== HANDLE_KINDS.retired;
+		if (!isOpen || cells[at + DESCRIPTOR]! < 0) continue;
+		const fd = take(cells[at + DESCRIPTOR]!);
+		cells[at + DESCRIPTOR] = Math.max(fd, -1);
+		if (fd < 0) cells.fill(0, at + PARKED, at + PARKED + 1).fill(0, at + GENERATION, at + GENERATION + 1);
+	}
+};
 
 /**
  * All open handles, without the names that directories have given: a listing goes on by its position. Nobody may use the table meanwhile.

@@ -45,6 +45,10 @@ export const FREE_HEAD = 1;
 export const UNTOUCHED = 2;
 export const USED = 3;
 
+/** How much of the table has ever been used. @param cells the first ones of the table */
+export const usedNodeBytes = (cells: Int32Array): number =>
+	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
+
 const TWO_32 = 2 ** 32;
 
 /** Adds to a node's 64-bit lookup count, never below zero. Too high a count only keeps a node; too low a count would free one in use. */

@@ -174,6 +174,22 @@ export class InodeTable {
 		});
 	}
 
+	/** The file that was last known by this name; 0: none was. Looks at all nodes. */
+	nodeAt(parent: number, name: Uint8Array): number {
+		const cells = this.#cells;
+		return this.#lock.run(() => {
+			for (let n = FIRST_NODE; n < cells[UNTOUCHED]!; n++) {
+				const at = n * WORDS;
+				const isIt =
+					cells[at + PARENT] === parent &&
+					cells[at + NAME] !== 0 &&
+					this.#names.equals(cells[at + NAME]!, cells[at + NAME_LENGTH]!, name);
+				if (isIt) return n;
+			}
+			return 0;
+		});
+	}
+
 	/** Whether the node still stands for that file. */
 	is(nodeid: number, identity: Identity): boolean {
 		const at = nodeid * WORDS;

@@ -1,6 +1,7 @@
 /** The main thread's side of the overlay: mounts it, switches generations, publishes sentinels, unmounts it. */
 import createDebug from 'debug';
 import {extname} from 'node:path';
+import {fileURLToPath} from 'node:url';
 import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session} from '../fuse/session.ts';
 import {HekafsError} from '../errors.ts';
@@ -18,6 +19,7 @@ import {handlesMax} from './handles-max.ts';
 import {S_IFDIR} from './identity.ts';
 import {ROOT_NODE} from './inode-layout.ts';
 import {type JournalRing} from './journal-ring.ts';
+import {type OverlayPlaces, placesOfTables} from './killed-overlay.ts';
 import {fillTables, type LeftOverlay, recordsOfTables} from './left-overlay.ts';
 import {NextRoot} from './next-root.ts';
 import {cacheTimesOf, type OverlayOptions} from './overlay-options.ts';
@@ -113,9 +115,11 @@ export interface Overlay extends AsyncDisposable {
 	readonly idleForMs: number;
 	/** Answered requests since the start, by opcode. */
 	readonly tallied: Session['tallied'];
+	/** Where the next hekafsd finds what it needs if this one is killed. */
+	readonly places: OverlayPlaces;
 	/**
 	 * Answers what was asked, and leaves further requests to the next hekafsd, or to `goOn`.
-	 * @returns undefined when something takes longer than `limitMs`, or waits for a validator; then nothing has changed
+	 * @returns undefined when something takes longer than `limitMs`; then nothing has changed
 	 */
 	leave(limitMs: number): Promise<LeftOverlay | undefined>;
 	/** Serves again, or begins to serve what another hekafsd has left. @param left what `leave` of this one has returned */
@@ -133,6 +137,8 @@ const END_TIMEOUT_MS = 1000;
 const LOCKS_MOVE_MS = 5000;
 
 const MODULE = new URL(`serving-thread${extname(import.meta.url)}`, import.meta.url);
+/** The program of the threads that use the tables. */
+export const OVERLAY_PROGRAM = fileURLToPath(MODULE);
 
 const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	typeof message === 'object' &&
@@ -155,6 +161,7 @@ class MountedOverlay implements Overlay {
 	readonly closed: Session['closed'];
 	readonly tallied: Session['tallied'];
 	readonly mountpoint: string;
+	readonly places: OverlayPlaces;
 	readonly records: JournalRing;
 	readonly versions: VersionTable;
 	readonly changed: SharedArrayBuffer;
@@ -181,6 +188,7 @@ class MountedOverlay implements Overlay {
 		this.closed = session.closed;
 		this.tallied = () => session.tallied();
 		this.mountpoint = parts.mountpoint;
+		this.places = {session: session.places, tables: placesOfTables(parts.state)};
 		this.#pin = pin;
 		// Its failure is told by `mountOverlay`, or means that the mount is gone.
 		pin.catch(() => undefined);
@@ -337,10 +345,9 @@ class MountedOverlay implements Overlay {
 	}
 
 	async leave(limitMs: number): Promise<LeftOverlay | undefined> {
-		const {staging} = this.#tables;
-		const session = staging.any ? undefined : await this.#session.leave(limitMs);
+		const session = await this.#session.leave(limitMs);
 		if (session === undefined) return undefined;
-		const records = staging.any ? undefined : recordsOfTables(this.#state, this.#tables);
+		const records = recordsOfTables(this.#state, this.#tables);
 		if (records !== undefined) return {session, ...records};
 		this.goOn({session});
 		return undefined;

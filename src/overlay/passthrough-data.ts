@@ -44,6 +44,29 @@ const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
 	futimens(fd, 'omit', nsec < 1e9 ? {sec, nsec} : {sec: sec + 1n, nsec: 0});
 };
 
+/** More than others append between two looks at the length. */
+const APPENDED_MAX_BYTES = 1 << 20;
+
+/**
+ * Whether a killed process has appended the data to a file that had ended at `from`.
+ * @returns undefined when that can't be told: another node may have appended the same, or only a part may be there
+ */
+const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): boolean | undefined => {
+	const length = Number(size - from);
+	if (length < 0 || length > APPENDED_MAX_BYTES) return undefined;
+	const own = reopen(fd, O.RDONLY);
+	if (own < 0) return undefined;
+	const tail = Buffer.alloc(length);
+	let at = 0;
+	for (let read = 1; at < length && read > 0; at += Math.max(read, 0))
+		read = pread(own, tail.subarray(at), from + BigInt(at));
+	close(own);
+	if (at < length) return undefined;
+	if (tail.equals(data)) return true;
+	const isPart = length < data.length && tail.equals(data.subarray(0, length));
+	return isPart || tail.includes(data) ? undefined : false;
+};
+
 /**
  * FALLOCATE and COPY_FILE_RANGE have no flag that asks to drop the set-id bits. hekafsd makes the change as root, which keeps them, so drop
  * them for all other users.
@@ -57,8 +80,10 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 	write(caller, nodeid, fh, offset, flags, data, killSuidgid) {
 		// Until the file has been unchanged for 10 s, each open asks the backing, and the kernel drops its pages.
 		kept.forget(nodeid);
+		let isOfKilled = guard.isRepeated();
 		const run = (generation: number): number =>
 			bindings.withHandle(fh, generation, ({fd, flags: opened}) => {
+				isOfKilled = false;
 				const dropped = killSuidgid ? dropSetIds(fd, caller) : 0;
 				if (dropped < 0) return dropped;
 				const append = flags & O.APPEND;
@@ -78,9 +103,13 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 		// the append was not done.
 		const inspectAppend = (generation: number): Found<number> =>
 			bindings.withHandle(fh, generation, ({fd}) => {
-				const result = statDescriptor(fd, statx);
+				const result = statDescriptor(fd, statx, isOfKilled);
 				if (result < 0) return result;
-				return statx.readBigUInt64LE(STATX.size) === offset ? NOT_DONE : UNKNOWN;
+				const size = statx.readBigUInt64LE(STATX.size);
+				if (size === offset) return NOT_DONE;
+				// All that a killed process has asked for is carried out or never will be. That can't be said after a lost answer.
+				const isDone = isOfKilled ? wasAppended(fd, offset, size, data) : undefined;
+				return isDone === undefined ? UNKNOWN : isDone ? data.length : NOT_DONE;
 			});
 		return guard.mutate(run, (flags & O.APPEND) === 0 ? repeatable : inspectAppend);
 	},

@@ -174,7 +174,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 			const checked = checkName(parent, name);
 			if (checked < 0) return checked;
 			let made = false;
-			let tried = false;
+			let tried = guard.isRepeated();
 			return guard.mutate<Created | number>(
 				generation =>
 					nodes.inDirectory(parent, generation, (directory): Created | number => {

@@ -48,6 +48,12 @@ const isHalfDone = (first: Tried, now: Tried): boolean =>
 
 export const nameOperations = (ctx: Context): NameOperations => {
 	const {guard, nodes, inodes} = ctx;
+	/** What a killed process knew of the name. The kernel had looked it up before it asked for the change. */
+	const knownBefore = (parent: number, name: Buffer): Named => {
+		const nodeid = inodes.nodeAt(parent, name);
+		const isDirectory = nodeid !== 0 && inodes.typeOf(nodeid) === S_IFDIR;
+		return {ino: nodeid === 0 ? 0n : ctx.inoOf(nodeid), nodeid, isDirectory, last: isDirectory};
+	};
 	const directoryRenames = new DirectoryRenames(nodes, ctx.root, guard);
 	const lookUp = nameLookup(ctx);
 
@@ -65,7 +71,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	): Entry | number => {
 		const checked = checkName(parent, name);
 		if (checked < 0) return checked;
-		const done = {made: false, tried: false};
+		const done = {made: false, tried: guard.isRepeated()};
 		const run = (generation: number): Entry | number =>
 			nodes.inDirectory(parent, generation, (directory): Entry | number => {
 				if (ctx.isDenied(directory, parent, name)) return -ERRNO.ENOTCONN;
@@ -121,7 +127,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 		const checked = checkName(parent, name);
 		if (checked < 0) return checked;
 		ctx.removed = null;
-		let tried: Named | undefined;
+		let isOfKilled = guard.isRepeated();
+		let tried: Named | undefined = isOfKilled ? knownBefore(parent, name) : undefined;
 		return guard.mutate<number>(
 			generation =>
 				nodes.inDirectory(parent, generation, directory => {
@@ -134,6 +141,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					// Another node may have removed the other name in the same moment.
 					if (only !== undefined && (victim.ino !== only || victim.last)) return -ERRNO.ENOENT;
 					tried = victim;
+					isOfKilled = false;
 					ctx.removed = victim.last ? stateFrom(ctx.statx) : null;
 					stayOpen(victim, generation);
 					const result = unlinkat(directory, name, flags);
@@ -147,6 +155,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					if (tried === undefined) return NOT_DONE;
 					const now = named(nodes.nameAnew(directory, parent, name, ctx.statx));
 					if (typeof now === 'number') return now;
+					// A killed process had removed it, and had noted that.
+					if (isOfKilled && tried.ino === 0n && now.ino === 0n) return 0;
 					// Gone, but another node may have removed it. Scripts claim things by unlink(2), so it may succeed for one caller only.
 					return now.ino !== 0n && now.ino === tried.ino ? NOT_DONE : UNKNOWN;
 				}),
@@ -154,8 +164,19 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	};
 
 	const renameBetween = (from: Place, to: Place, flags: number): number => {
-		let first: Tried | undefined;
-		let tried: Tried | undefined;
+		let isOfKilled = guard.isRepeated();
+		let tried: Tried | undefined = isOfKilled
+			? {source: knownBefore(from.parent, from.name), target: knownBefore(to.parent, to.name)}
+			: undefined;
+		let first = tried;
+		/** Whether a killed process had done the rename, and had noted that; undefined: that can't be told. */
+		const wasNoted = ({source, target}: Tried): boolean | undefined => {
+			if (!isOfKilled || tried === undefined) return false;
+			if ((flags & RENAME.EXCHANGE) !== 0) return undefined;
+			if (tried.source.ino !== 0n) return false;
+			const isThere = target.ino !== 0n && target.ino === tried.target.ino;
+			return source.ino === 0n && isThere ? true : undefined;
+		};
 		const inBoth = <T>(generation: number, use: (fd: number, newFd: number) => T): T | number =>
 			nodes.inDirectory(from.parent, generation, fd =>
 				nodes.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
@@ -191,6 +212,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					const rename = (before: Tried | number): number => {
 						if (typeof before === 'number') return before;
 						tried = before;
+						isOfKilled = false;
 						first ??= before;
 						if ((flags & RENAME.EXCHANGE) === 0 && isHalfDone(first, before)) {
 							const result = unlinkat(fd, from.name, 0);
@@ -221,6 +243,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					if (tried === undefined) return NOT_DONE;
 					const now = look(fd, newFd, true);
 					if (typeof now === 'number') return now;
+					const noted = wasNoted(now);
+					if (noted !== false) return noted === true ? 0 : UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
 					return now.target.ino === tried.source.ino && tried.source.ino !== 0n
 						? moved(tried, generation, fd, newFd)

@@ -38,6 +38,7 @@ serve(
 		times: user.times,
 		writeWaitMs: user.writeWaitMs,
 		isAnswered: () => control.isAnswered(fuse.slot),
+		isRepeated: () => control.isRepeated(fuse.slot),
 		copyDirectory: user.copyDirectory,
 		onValidation: user.validation
 			? (message: ValidationMessage) => parentPort?.postMessage(message)

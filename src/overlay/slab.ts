@@ -18,6 +18,9 @@ export const createSlabBuffer = (bytes: number): SharedArrayBuffer => {
 	return buffer;
 };
 
+/** How much of the memory has ever been used. @param words its first ones */
+export const usedSlabBytes = (words: Int32Array): number => words[BUMP]!;
+
 const classOf = (length: number): number =>
 	Math.max(0, 32 - Math.clz32(Math.max(length, 1) - 1) - SMALLEST_SHIFT);
 const bytesOf = (sizeClass: number): number => 1 << (sizeClass + SMALLEST_SHIFT);

@@ -19,7 +19,7 @@ export const createStagingCells = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
 /** Word of slot 0, which no handle has: the number of slots in use. */
-const USED = 0;
+export const USED = 0;
 
 export class StagingTable {
 	readonly #cells: Int32Array;

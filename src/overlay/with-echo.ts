@@ -63,6 +63,12 @@ export const admitEcho = (buffer: SharedArrayBuffer, pid: number): (() => void) 
 	return () => void Atomics.compareExchange(cells, PID, pid, NOBODY);
 };
 
+/** Which process repeats changes. @param buffer of `createEchoCells` */
+export const echoIn = (buffer: SharedArrayBuffer): number | undefined => {
+	const pid = new Int32Array(buffer)[PID]!;
+	return pid === NOBODY ? undefined : pid;
+};
+
 export interface EchoParts {
 	/** Of `createEchoCells`. */
 	readonly cells: SharedArrayBuffer;

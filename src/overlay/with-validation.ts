@@ -10,7 +10,7 @@ import {O} from '../posix/files.ts';
 import {STATX} from '../posix/statx.ts';
 import {type Asking} from './asking.ts';
 import {type Committing} from './committing.ts';
-import {type Guard} from './guard.ts';
+import {type Guard, repeatable} from './guard.ts';
 import {type HandleWriters} from './handle-writers.ts';
 import {opensForWriting} from './mutating.ts';
 import {type Sources} from './sources.ts';
@@ -88,8 +88,8 @@ const data = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps
 		return staged?.holds === true ? staged : undefined;
 	};
 	/** A change goes through the one door although it stays here for now: P3. */
-	const change = (fh: number, run: (staged: StagedFile) => number): number =>
-		guard.mutate<number>(() => committing.change(fh, run));
+	const change = (fh: number, run: (staged: StagedFile) => number, isRepeatable = true): number =>
+		guard.mutate<number>(() => committing.change(fh, run), isRepeatable ? repeatable : undefined);
 
 	return {
 		read(caller, nodeid, fh, offset, flags, into) {
@@ -100,7 +100,7 @@ const data = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps
 		write(caller, nodeid, fh, offset, flags, bytes, kill) {
 			if (staging.of(fh) === undefined) return ops.write(caller, nodeid, fh, offset, flags, bytes, kill);
 			const append = (flags & O.APPEND) !== 0;
-			return change(fh, staged => staged.write(caller, bytes, offset, append, kill));
+			return change(fh, staged => staged.write(caller, bytes, offset, append, kill), !append);
 		},
 		fallocate(caller, nodeid, fh, mode, offset, length) {
 			if (staging.of(fh) === undefined) return ops.fallocate(caller, nodeid, fh, mode, offset, length);
@@ -229,8 +229,9 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 		setattr(caller, nodeid, change) {
 			const {size, fh} = change;
 			if (size !== undefined && fh !== undefined && staging.of(fh) !== undefined) {
-				const result = guard.mutate<number>(() =>
-					committing.change(fh, staged => staged.truncate(caller, size), size === 0n),
+				const result = guard.mutate<number>(
+					() => committing.change(fh, staged => staged.truncate(caller, size), size === 0n),
+					repeatable,
 				);
 				return result < 0 ? result : asWritten(fh, ops.getattr(caller, nodeid, fh));
 			}

@@ -37,6 +37,15 @@ export const nativeMemory = (size: number): {readonly memory: Buffer; readonly a
 export const bind = <F extends (...args: never[]) => Int64>(prototype: string): F =>
 	library.func(prototype) as unknown as F;
 
+const sysMemmove = library.func('uintptr_t memmove(void *to, const void *from, size_t size)') as (
+	to: Uint8Array,
+	from: Uint8Array,
+	size: number,
+) => number | bigint;
+
+/** Where bytes lie in this process's memory. It stays the same only for those of a SharedArrayBuffer, and as long as that exists. */
+export const addressOf = (bytes: Uint8Array): number => Number(sysMemmove(bytes, bytes, 0));
+
 /** Turns libc's -1 with `errno` into a negative errno; other results go through. To be called right after the call. */
 export const checked = (result: Int64): number => {
 	if (result !== -1) return Number(result);
@@ -51,8 +60,8 @@ export const checked64 = (result: Int64): bigint =>
 
 /** Numbers of the system calls that libc does not wrap as we need them; they differ per architecture. */
 const SYSCALLS = {
-	x64: {getdents64: 217, setgroups: 116, gettid: 186, openat2: 437},
-	arm64: {getdents64: 61, setgroups: 159, gettid: 178, openat2: 437},
+	x64: {getdents64: 217, setgroups: 116, gettid: 186, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
+	arm64: {getdents64: 61, setgroups: 159, gettid: 178, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
 } as const;
 
 /** The number of a system call, or undefined on an architecture that is not supported. */

@@ -3,7 +3,15 @@ import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
 import {type ConfinedEnd, type ConfinedOptions} from './confined.ts';
 
+export interface AnchorProcess {
+	readonly pid: number;
+	/** As in `VerifiedProcess`. */
+	readonly startTicks: string;
+}
+
 export type LaunchRequest =
+	/** Ends this process if hekafsd is killed and no other one takes over. */
+	| {readonly kind: 'guard'; readonly anchor: AnchorProcess}
 	| {
 			readonly kind: 'run';
 			readonly id: number;

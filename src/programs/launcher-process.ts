@@ -1,11 +1,18 @@
 /** The process that starts programs for hekafsd (launcher.ts). Ends when hekafsd does. */
+import {writeFileSync} from 'node:fs';
 import {runHere} from './command.ts';
 import {confineHere, type Confined} from './confined.ts';
-import {type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
+import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
+import {type AnchorProcess, type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
+
+const OOM_SCORE = '/proc/self/oom_score_adj';
+const EXEMPT = '-1000';
 
 // The name that `ps` shows.
 process.title = 'hekafsd-run';
 process.umask(Number(process.argv[2]));
+// hekafsd may exempt itself (ADR-0081). What it starts gets what hekafsd.service has, too.
+if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
 const running = new Map<number, AbortController>();
 const confined = new Map<number, Confined>();
@@ -43,8 +50,37 @@ const confine = ({id, argv, options, talks}: LaunchRequest & {kind: 'confine'}):
 	});
 };
 
+const endPrograms = (): void => {
+	for (const controller of running.values()) controller.abort();
+	for (const each of confined.values()) each.kill();
+};
+
+/** Of hekafsd. */
+const parent = Number(process.argv[3]);
+const LOOK_MS = 1000;
+/** Longer than the next hekafsd needs to start on a busy machine. */
+const GIVE_UP_MS = 30_000;
+
+/** Without hekafsd everybody who uses the mount waits for the next one. When none comes, they get ENOTCONN. */
+const guard = ({pid, startTicks}: AnchorProcess): void => {
+	let killedAtMs: number | undefined;
+	clearInterval(guarding);
+	guarding = setInterval(() => {
+		if (process.ppid === parent) return;
+		if (killedAtMs === undefined) endPrograms();
+		killedAtMs ??= performance.now();
+		if (performance.now() - killedAtMs < GIVE_UP_MS) return;
+		clearInterval(guarding);
+		if (startTicksOf(pid) === startTicks) process.kill(pid, 'SIGKILL');
+	}, LOOK_MS).unref();
+};
+let guarding: NodeJS.Timeout | undefined;
+
 process.on('message', (request: LaunchRequest) => {
 	switch (request.kind) {
+		case 'guard':
+			guard(request.anchor);
+			break;
 		case 'run':
 			run(request);
 			break;
@@ -63,8 +99,5 @@ process.on('message', (request: LaunchRequest) => {
 });
 // Programs are needed until hekafsd has ended, even if its process group gets a signal.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
-// Without hekafsd and without programs, nothing keeps this process running.
-process.on('disconnect', () => {
-	for (const controller of running.values()) controller.abort();
-	for (const each of confined.values()) each.kill();
-});
+// Without hekafsd, its anchor and programs, nothing keeps this process running.
+process.on('disconnect', endPrograms);

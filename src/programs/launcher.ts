@@ -7,7 +7,7 @@ import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
 import {ABANDON_AFTER_MS, type CommandResult, type Run, timedOut} from './command.ts';
 import {type Confine, type ConfinedEnd} from './confined.ts';
-import {fromFailure, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
+import {type AnchorProcess, fromFailure, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL('./launcher-process.js', import.meta.url));
 /** It only waits and passes text on. */
@@ -16,6 +16,7 @@ const SMALL = ['--max-semi-space-size=1', '--max-old-space-size=128'];
 const MARGIN_MS = 10_000;
 /** It has nothing to do but to end what it has started. */
 const END_MS = 500;
+const AGAIN_MS = 500;
 const LOST = 'the process that starts programs was ended';
 
 interface Waiting {
@@ -32,6 +33,7 @@ export class Launcher implements Disposable {
 	readonly #waiting = new Map<number, Waiting>();
 	readonly #confined = new Map<number, Listening>();
 	#child: ChildProcess | undefined;
+	#anchor: AnchorProcess | undefined;
 	#last = 0;
 	/** That of hekafsd is 0 once the overlay is mounted. */
 	// eslint-disable-next-line @typescript-eslint/no-deprecated -- nothing else tells it, and no other thread runs yet
@@ -89,6 +91,12 @@ export class Launcher implements Disposable {
 		};
 	};
 
+	/** Has the process end the anchor some time after hekafsd was killed, if no other one has taken over. Nobody waits for ever then. */
+	guard(anchor: AnchorProcess): void {
+		this.#anchor = anchor;
+		this.#sender()({kind: 'guard', anchor});
+	}
+
 	/** Ends the process, and waits for that: after execve(2) nobody else would. */
 	async end(): Promise<void> {
 		const child = this.#child;
@@ -101,6 +109,7 @@ export class Launcher implements Disposable {
 
 	/** Ends the process; after that, no program can be started. */
 	[Symbol.dispose](): void {
+		this.#anchor = undefined;
 		if (this.#child?.connected === true) this.#child.disconnect();
 	}
 
@@ -113,16 +122,19 @@ export class Launcher implements Disposable {
 	}
 
 	#start(): ChildProcess {
-		const child = fork(PROGRAM, [String(this.#umask)], {
+		const child = fork(PROGRAM, [String(this.#umask), String(process.pid)], {
 			execArgv: SMALL,
 			stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
 			serialization: 'advanced',
 		});
 		this.#child = child;
+		if (this.#anchor !== undefined) child.send({kind: 'guard', anchor: this.#anchor} satisfies LaunchRequest);
 		child.on('message', (reply: LaunchReply) => this.#hear(reply));
 		const lost = (): void => {
 			if (this.#child !== child) return;
 			this.#child = undefined;
+			// Nobody else ends the anchor if hekafsd is killed.
+			if (this.#anchor !== undefined) setTimeout(() => this.#sender(), AGAIN_MS).unref();
 			const error = new HekafsError('HEKAFS_PROGRAM_FAILED', LOST);
 			for (const {reject} of this.#waiting.values()) reject(error);
 			for (const {onEnd} of this.#confined.values()) onEnd({code: null, how: LOST, output: ''});

@@ -57,6 +57,11 @@ export const OPCODE = {
 	COPY_FILE_RANGE_64: 53,
 } as const;
 export type OpcodeName = keyof typeof OPCODE;
+
+/** Whether the request gives a file handle back. */
+export const isRelease = (opcode: number): boolean =>
+	opcode === OPCODE.RELEASE || opcode === OPCODE.RELEASEDIR;
+
 /** Opcodes are below this; tables indexed by opcode have this many rows. */
 export const OPCODE_LIMIT = 64;
 
@@ -131,7 +136,7 @@ export const FUSE_LK_FLOCK = 1 << 0;
 export const FUSE_EXT_GROUPS = 32;
 
 /** enum fuse_notify_code. */
-export const NOTIFY = {INVAL_INODE: 2, INVAL_ENTRY: 3, DELETE: 6} as const;
+export const NOTIFY = {INVAL_INODE: 2, INVAL_ENTRY: 3, DELETE: 6, RESEND: 7} as const;
 
 /** Sizes of the structs, in bytes. */
 export const IN_HEADER_SIZE = 40;

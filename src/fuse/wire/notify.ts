@@ -29,3 +29,6 @@ export const encodeInvalEntry = (parent: number, name: Uint8Array): Buffer => {
 	message.set(name, 32);
 	return message;
 };
+
+/** FUSE_NOTIFY_RESEND (Linux 6.9): the kernel gives out again what was read and not answered. Their numbers then have the highest bit set. */
+export const encodeResend = (): Buffer => start(0, NOTIFY.RESEND);

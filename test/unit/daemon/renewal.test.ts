@@ -4,8 +4,7 @@ import {fstatSync, mkdtempSync, openSync, readFileSync, rmSync, statSync, writeF
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {type Left} from '../../../src/daemon/compose.ts';
-import {differenceOf} from '../../../src/daemon/renewal.ts';
-import {noteLeft, takeLeft} from '../../../src/daemon/successor.ts';
+import {differenceOf, noteLeft, takeLeft} from '../../../src/daemon/successor.ts';
 
 const settings = (backend: string, history = '20'): string =>
 	`mountpoint  /etc/hekafs  default\nbackend     ${backend}  /etc/hekafs.conf\nstate  /s  default\nrun  /r  default\nhistory  ${history}  default\n`;
@@ -21,7 +20,7 @@ test.serial('a hekafsd takes over what it knows; of anything else it closes the 
 	const file = path.join(run, 'left.json');
 	const fd = openSync('/dev/null', 'r');
 	// The cast: these are the parts that name descriptors.
-	const left = {overlay: {session: {fd}, handles: [{fd: -1}]}} as unknown as Left;
+	const left = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as Left;
 
 	t.is(takeLeft(), undefined);
 	noteLeft(run, left);

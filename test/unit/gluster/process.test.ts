@@ -8,10 +8,10 @@ import {
 	findProcessesBelow,
 	isAlive,
 	parsePid,
-	parseStartTicks,
 	pidFileOfCommandLine,
 	stopProcess,
 } from '../../../src/gluster/process.ts';
+import {parseStartTicks} from '../../../src/posix/process-status.ts';
 
 test('a pid file holds one plausible number', t => {
 	t.is(parsePid('4711\n'), 4711);

@@ -51,6 +51,7 @@ test('the lease: an open gate that nobody renews closes by itself', t => {
 	gate.renew();
 	clock.now += GATE_LEASE_MS - 1;
 	t.is(reader.state, 'open');
+	t.is(reader.renewedMsAgo, GATE_LEASE_MS - 1);
 	clock.now += 1;
 	t.is(reader.state, 'switching');
 	t.is(reader.enter(0), 0);

@@ -34,6 +34,7 @@ const setUp = (state: GateState) => {
 		times: {attrTimeoutMs: 0, entryTimeoutMs: 0},
 		writeWaitMs: 100,
 		isAnswered: () => false,
+		isRepeated: () => false,
 		copyDirectory: undefined,
 		onControl: nothing,
 		onCutOff: nothing,

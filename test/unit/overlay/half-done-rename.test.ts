@@ -17,6 +17,7 @@ const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined
 const renameTwice = (directory: string, between: () => void, left: string[] = []): number => {
 	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
 	const guard = {
+		isRepeated: () => false,
 		mutate(run: (generation: number) => unknown, inspect: (generation: number) => unknown) {
 			run(1);
 			between();

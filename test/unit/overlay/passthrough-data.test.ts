@@ -20,7 +20,7 @@ test('a large file is copied in parts, each of which ends before its deadline', 
 	fs.writeSync(source!, 'end', size - 3);
 	// The cast: copying needs no other part of the overlay.
 	const ctx = {
-		guard: {mutate: (run: (generation: number) => number) => run(1)},
+		guard: {isRepeated: () => false, mutate: (run: (generation: number) => number) => run(1)},
 		bindings: {
 			withHandle: (fd: number, _generation: number, use: (handle: {fd: number}) => number) => use({fd}),
 		},

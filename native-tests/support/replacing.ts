@@ -1,0 +1,57 @@
+/** Replaces each hekafsd of a cluster while programs on three nodes have all kinds of things open. */
+import type {ExecutionContext} from 'ava';
+import {Cluster, ROOT, statusOf} from './cluster.ts';
+import {type HostProcess} from './host-process.ts';
+import {type Host} from './lab-host.ts';
+import {locksPath, userPath} from './programs.ts';
+
+/**
+ * Nobody may notice: no operation fails, no line is lost or written twice, and locks stay with their holders at every moment.
+ * @param replace replaces the hekafsd of a host, and waits until the next one serves
+ */
+export const goesOnWhile = async (
+	t: ExecutionContext,
+	rounds: number,
+	replace: (cluster: Cluster, host: Host) => Promise<void>,
+): Promise<void> => {
+	await using cluster = await Cluster.serving(3);
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h1.run(['mkdir', `${ROOT}/locks`, `${ROOT}/one`, `${ROOT}/two`]);
+	const begin = async (host: Host, ...argv: readonly string[]): Promise<HostProcess> => {
+		const program = await host.spawn(['python3', ...argv]);
+		await program.waitForOutput(/^(uses|held|tries|waiting)$/m);
+		return program;
+	};
+	const users = [await begin(h1, userPath, `${ROOT}/one`), await begin(h3, userPath, `${ROOT}/two`)];
+	const holder = await begin(h1, locksPath, 'hold', `${ROOT}/locks`);
+	const rival = await begin(h2, locksPath, 'rival', `${ROOT}/locks`);
+	const waiting = await begin(h3, locksPath, 'wait', `${ROOT}/locks`, 'flock');
+	const mounts = async (): Promise<readonly number[]> =>
+		Promise.all(cluster.lab.hosts.map(async host => (await statusOf(host)).gate.generation));
+	const before = await mounts();
+	for (let round = 0; round < rounds; round++)
+		for (const host of cluster.lab.hosts) {
+			await replace(cluster, host);
+			const said = [holder, rival, waiting].map(program => program.output());
+			t.deepEqual(said, ['held\n', 'tries\n', 'waiting\n'], cluster.outputOf(host).slice(-4000));
+		}
+	t.deepEqual(await mounts(), before, 'the private mounts went on');
+	for (const user of users) {
+		user.signal('SIGTERM');
+		await user.exited;
+		const logs = cluster.lab.hosts.map(host => cluster.outputOf(host).slice(-4000)).join('\n');
+		t.regex(user.output(), /^uses\nrounds \d+ longest [\d.]+\n$/, logs);
+		t.log(user.output());
+	}
+	holder.signal('SIGKILL');
+	t.is(await waiting.exited, 0, waiting.output());
+	await rival.waitForOutput(/^fcntl had /m);
+};
+
+/** As the kernel, an abort or an admin would end it; then the next one starts, as systemd would have it. */
+export const killAndStart = async (cluster: Cluster, host: Host): Promise<void> => {
+	const killed = cluster.daemon(host);
+	killed.signal('SIGKILL');
+	await killed.exited;
+	await cluster.start(host);
+};

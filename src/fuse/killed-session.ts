@@ -1,0 +1,146 @@
+/** A session whose process was killed: where to find what the next one needs, and the requests that were read and not answered. */
+import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
+import {ERRNO} from '../posix/errno.ts';
+import {Control} from './control.ts';
+import {placesIn, type QueueBuffers, RequestQueue} from './queue.ts';
+import {IN_HEADER_SIZE, isRelease, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
+import {encodeResend} from './wire/notify.ts';
+import {encodeErrorReply} from './wire/reply.ts';
+
+type QueuePlaces = Omit<QueueBuffers, 'cells' | 'bytes'> & {
+	readonly cells: MemoryPlace;
+	readonly bytes: MemoryPlace;
+};
+
+/** Where a process has what the next one needs. */
+export interface SessionPlaces {
+	/** Its descriptor of the device. */
+	readonly fd: number;
+	readonly connection: number;
+	readonly control: MemoryPlace;
+	/** The requests that no thread has taken yet. */
+	readonly queue: QueuePlaces;
+	/** The requests of clients that wait for a lock. */
+	readonly parked: QueuePlaces;
+}
+
+/** What a process leaves to the next, which serves the same mount. */
+export interface LeftSession {
+	/** Of the device. */
+	readonly fd: number;
+	readonly connection: number;
+	/** Requests of clients that wait for a lock, in base64. */
+	readonly waiting: readonly string[];
+	/** The process was killed: the number of the last request that it is known to have read, in decimal. */
+	readonly killedAt?: string;
+}
+
+const placesOfQueue = ({cells, bytes, ...sizes}: QueueBuffers): QueuePlaces => ({
+	...sizes,
+	cells: placeOf(cells),
+	bytes: placeOf(bytes),
+});
+
+export const placesOfSession = (
+	{fd, connection}: Pick<SessionPlaces, 'fd' | 'connection'>,
+	control: SharedArrayBuffer,
+	queue: QueueBuffers,
+	parked: QueueBuffers,
+): SessionPlaces => ({
+	fd,
+	connection,
+	control: placeOf(control),
+	queue: placesOfQueue(queue),
+	parked: placesOfQueue(parked),
+});
+
+/** A copy of a table of the killed process. @param bytes how much of it is needed */
+export const readTable = (remains: Remains, place: MemoryPlace, bytes = place.bytes): SharedArrayBuffer => {
+	const buffer = new SharedArrayBuffer(place.bytes);
+	const part = Buffer.alloc(Math.min(bytes, place.bytes));
+	remains.read(place.address, part);
+	new Uint8Array(buffer).set(part);
+	return buffer;
+};
+
+/** As `readTable`, for one that begins with a lock, which a thread may have had when it was killed. */
+export const readLocked = (remains: Remains, place: MemoryPlace, bytes?: number): SharedArrayBuffer => {
+	const buffer = readTable(remains, place, bytes);
+	new Int32Array(buffer)[0] = 0;
+	return buffer;
+};
+
+/** Takes the device over from a killed process. @returns undefined when that is not possible */
+export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSession | undefined => {
+	const fd = remains.descriptor(places.fd);
+	if (fd < 0) return undefined;
+	const {cells, bytes, ...parked} = places.parked;
+	const queue = new RequestQueue({
+		...parked,
+		cells: readLocked(remains, cells),
+		bytes: readTable(remains, bytes),
+	});
+	return {
+		fd,
+		connection: places.connection,
+		waiting: takeAll(queue),
+		killedAt: String(new Control(readTable(remains, places.control)).newest),
+	};
+};
+
+/** struct fuse_release_in begins with the handle. */
+const HANDLE_AT = IN_HEADER_SIZE;
+
+/**
+ * The file handles that clients had given back to the killed process, and that it may not have closed. The kernel has forgotten them; a lock
+ * through one of them would stay for ever.
+ */
+export const releasedOfKilled = (remains: Remains, {control, queue}: SessionPlaces): readonly number[] => {
+	const handle = Buffer.alloc(4);
+	const queued = placesIn(readTable(remains, queue.cells), queue, isRelease).map(at => {
+		remains.read(queue.bytes.address + at + HANDLE_AT, handle);
+		return handle.readInt32LE();
+	});
+	return [...new Control(readTable(remains, control)).released, ...queued];
+};
+
+/** Empties the queue. @returns its requests, in base64 */
+export const takeAll = (queue: RequestQueue): readonly string[] => {
+	const requests: string[] = [];
+	const request = Buffer.alloc(READ_BUFFER_SLACK);
+	for (let taken = queue.pop(request); taken !== undefined; taken = queue.pop(request))
+		requests.push(request.toString('base64', 0, taken.length));
+	return requests;
+};
+
+/** The kernel counts requests in twos (FUSE_REQ_ID_STEP in fs/fuse/fuse_i.h). */
+const STEP = 2n;
+/** More than can have been read since the last known one, and before it within the deadline of the slowest. */
+const LATER = 2048n;
+const EARLIER = 100_000n;
+
+const numberOf = (request: string): bigint => Buffer.from(request, 'base64').readBigUInt64LE(8);
+
+/**
+ * Sees to what a killed process had read and not answered. Since Linux 6.9 the kernel gives it out again. Before, nobody knows it all: whatever
+ * could be under way ends with EIO, except who waits for a lock.
+ * @param send writes to the device
+ * @returns the requests that this process has to take from `waiting`
+ */
+export const recallRequests = (
+	{waiting, killedAt}: LeftSession,
+	send: (message: Buffer) => number,
+): readonly string[] => {
+	if (killedAt === undefined || send(encodeResend()) >= 0) return killedAt === undefined ? waiting : [];
+	const spared = new Set(waiting.map(numberOf));
+	const newest = BigInt(killedAt);
+	const first = newest > EARLIER * STEP ? newest - EARLIER * STEP : 0n;
+	const message = Buffer.alloc(OUT_HEADER_SIZE);
+	for (let number = first + STEP; number <= newest + LATER * STEP; number += STEP) {
+		if (spared.has(number)) continue;
+		encodeErrorReply(message, Number(number & 0xffff_ffffn) | 0, Number(number >> 32n), -ERRNO.EIO);
+		// ENOENT: nobody waits for it.
+		send(message);
+	}
+	return waiting;
+};
