@@ -7,11 +7,14 @@ readonly STOP_LIMIT_S=40
 unlock_directory() { [ ! -e "$1" ] || chattr -R -i -- "$1" 2>/dev/null || true; }
 
 end_hekafsd() { # end_hekafsd PID
+	# First, or one that has to be killed would get a successor.
+	end_process "$(anchor)" 0
 	end_process "$(identity "$1")" "$STOP_LIMIT_S" || fail "hekafsd (process $1) does not end, not even with SIGKILL" "See /proc/$1/stack for what it waits for." 1
 }
 
 stop_hekafsd() {
 	local daemon process path
+	wait_for_successor
 	daemon=$(hekafsd_pid)
 	# Later a package's may have taken over the directories of the one that hekafs-up had started.
 	if [ -n "$daemon" ] && { [ -z "$(noted hekafsd)" ] || ! runs_clone "$daemon"; }; then
@@ -23,7 +26,7 @@ stop_hekafsd() {
 	fi
 	# What a hekafsd that was killed leaves.
 	[ -n "$(noted hekafsd)" ] || return 0
-	end_anchor
+	end_process "$(anchor)" 0
 	our_gluster_processes | while IFS= read -r process; do end_process "$process" 10; done
 	for path in $(mounts_below "$mountpoint") $(mounts_below "$run"); do
 		umount -- "$path" 2>/dev/null || umount -l -- "$path" || fail "$path can't be unmounted" "See who uses it: fuser -vm $path" 1

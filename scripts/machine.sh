@@ -51,13 +51,16 @@ hekafsd_pid() {
 	return 0
 }
 
-# Ends what keeps the mount of a hekafsd that was killed, for the next one.
-end_anchor() {
+# "PID START" of the process that keeps the mount for the next hekafsd (ADR-0081); empty when there is none.
+anchor() {
 	local pid
 	pid=$(sed -nE 's/.*"anchor":\{"pid":([0-9]+),.*/\1/p' "$run/anchor.json" 2>/dev/null)
-	[ -n "$pid" ] && [ "$(cat "/proc/$pid/comm" 2>/dev/null)" = hekafsd-anchor ] || return 0
-	end_process "$(identity "$pid")" 0
+	[ "$(cat "/proc/${pid:-0}/comm" 2>/dev/null)" != hekafsd-anchor ] || identity "$pid" || true
 }
+
+# After a hekafsd was killed the next one starts by itself: it must not come in the midst of what follows.
+nobody_is_due() { [ -n "$(hekafsd_pid)" ] || [ -z "$(anchor)" ]; }
+wait_for_successor() { wait_for 10 nobody_is_due || true; }
 
 # The one module that is not in dist/bin is koffi, with its native part (4 MB).
 copy_program() {

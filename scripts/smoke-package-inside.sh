@@ -43,7 +43,8 @@ shell "dpkg installs it again, and says that it goes on" 'dpkg --force-unsafe-io
 step "mount again" mount -t hekafs hekafs /etc/hekafs
 eventually "healthy with the old brick" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "the files are there" '[ "$(cat /etc/hekafs/file)" = "$(printf "kept\nmore")" ]'
-shell "dpkg removes it after hekafsd was killed" 'kill -KILL "$(cat /run/hekafs/hekafsd.pid)" && flock /run/hekafs/hekafsd.pid true && dpkg -r hekafs'
+shell "hekafsd is killed, and an open file goes on without systemd" 'exec 3>>/etc/hekafs/file && kill -KILL "$(cat /run/hekafs/hekafsd.pid)" && sleep 0.1 && echo again >&3'
+shell "dpkg removes it right after hekafsd was killed" 'kill -KILL "$(cat /run/hekafs/hekafsd.pid)" && sleep 0.1 && dpkg -r hekafs'
 eventually "brick and mounts are gone, too" '! grep -E "fuse.(hekafs|glusterfs)" /proc/mounts && ! pgrep -l "gluster(fs|fsd)$"'
 chattr -i "$root/etc/hekafs" 2>/dev/null || true
 shell "glusterd ends" 'kill "$(cat /run/glusterd.pid)"'

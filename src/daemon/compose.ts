@@ -7,7 +7,6 @@ import {withReach} from '../doctor/observe-network.ts';
 import {Echo} from '../echo/echo.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
-import {startTicksOf} from '../posix/process-status.ts';
 import {readTls} from '../gluster/tls.ts';
 import {requireAllReady} from '../heal/all-ready.ts';
 import {Changes} from '../heal/changes.ts';
@@ -34,6 +33,7 @@ import {type OverlayPlaces} from '../overlay/killed-overlay.ts';
 import {type LeftOverlay} from '../overlay/left-overlay.ts';
 import {prepareOverlayMountpoint} from '../overlay/mountpoint.ts';
 import {mountOverlay, type Overlay} from '../overlay/overlay.ts';
+import {identityOf, isRunning} from '../posix/process-status.ts';
 import {pausePoint} from '../pause-point.ts';
 import {Plugins} from '../plugins/daemon-plugins.ts';
 import {BrickAges} from '../repair/brick-ages.ts';
@@ -60,8 +60,6 @@ export interface Left {
 	readonly heals: Heals | undefined;
 	/** Of its validators. */
 	readonly patterns: readonly string[];
-	/** The process that has repeated others' changes for one that was killed, and may be doing so. */
-	readonly echo?: number | undefined;
 }
 
 export interface Daemon {
@@ -336,11 +334,11 @@ const untilDecided = async ({ports}: Node): Promise<void> => {
 const FORMER_ECHO_POLL_MS = 50;
 
 /** Until that process has ended, what it asks for must change nothing, as before. Resolves then. */
-const endOfFormerEcho = async (overlay: Overlay, pid: number): Promise<void> => {
-	const began = startTicksOf(pid);
-	if (began === undefined) return;
-	const dismiss = overlay.admitEcho(pid);
-	while (startTicksOf(pid) === began) await sleep(FORMER_ECHO_POLL_MS);
+const endOfFormerEcho = async (overlay: Overlay, pid: number | undefined): Promise<void> => {
+	const former = pid === undefined ? undefined : identityOf(pid);
+	if (former === undefined || !isRunning(former)) return;
+	const dismiss = overlay.admitEcho(former.pid);
+	while (isRunning(former)) await sleep(FORMER_ECHO_POLL_MS);
 	dismiss();
 };
 
@@ -353,7 +351,7 @@ const begin = async (
 ): Promise<void> => {
 	const {current} = node;
 	if (config.backend.kind === 'gluster') {
-		const formerEcho = left?.echo === undefined ? undefined : endOfFormerEcho(overlay, left.echo);
+		const formerEcho = endOfFormerEcho(overlay, left?.overlay.echo);
 		try {
 			if (current !== undefined) await node.ports.overlay.switchTo(current.generation, current, undefined);
 			loop.goOn(left?.heals);

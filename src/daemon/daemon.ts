@@ -28,7 +28,7 @@ import {nameProcess} from './process-name.ts';
 import {Renewal} from './renewal.ts';
 import {mayHandOver, stampOfTls} from './restart.ts';
 import {STOP_DEADLINE_MS} from './stop-parts.ts';
-import {takeLeft} from './successor.ts';
+import {ownCommand, takeLeft} from './successor.ts';
 
 /**
  * Checks what hekafsd needs of the machine, before anything is touched.
@@ -104,6 +104,9 @@ type ChildMessage =
 const isChildMessage = (value: unknown): value is ChildMessage =>
 	typeof value === 'object' && value !== null && 'kind' in value && 'text' in value;
 
+/** In the environment of a hekafsd in the background: no service manager starts the next one when it is killed. */
+const DAEMONIZED = 'HEKAFS_DAEMONIZED';
+
 /**
  * `--daemonize`: runs hekafsd again as a detached child and waits until it says that the overlay is mounted.
  * @param args the arguments without `--daemonize`
@@ -121,6 +124,7 @@ const daemonize = async (
 	const log = openSync(path.join(logDirectory, 'hekafsd.log'), 'a', 0o640);
 	const child = spawn(process.execPath, [...process.execArgv, process.argv[1]!, ...args], {
 		detached: !sameGroup,
+		env: {...process.env, [DAEMONIZED]: '1'},
 		stdio: ['ignore', log, log, 'ipc'],
 	});
 	return new Promise(resolve => {
@@ -215,10 +219,11 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	const signalled = untilSignal();
 	const tlsBefore = stampOfTls(config.tls);
 	// Before any program is started, which would get its files.
-	const renewed = takeLeft();
+	const renewed = takeLeft(log);
 	using launcher = new Launcher();
 	// After that, since programs that hekafsd starts itself would get the files for a moment.
-	const anchorage = new Anchorage({run: config.run, settings, launcher, log});
+	const next = process.env[DAEMONIZED] === undefined ? undefined : ownCommand();
+	const anchorage = new Anchorage({run: config.run, settings, launcher, next, log});
 	if (renewed !== undefined) anchorage.inherit();
 	const left = renewed ?? (await anchorage.take(config.mountpoint));
 	const renewal = new Renewal({run: config.run, settings, launcher, anchorage});
@@ -228,11 +233,7 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	const manager = serviceManager(process.env, problem => process.stderr.write(`hekafsd: ${problem}\n`));
 	// The last one was sent by the hekafsd before.
 	if (renewed !== undefined) manager.alive();
-	let renewAnchor = (): void => undefined;
-	const onMounted = async (places: OverlayPlaces): Promise<void> => {
-		renewAnchor = () => anchorage.renew(places);
-		await anchorage.begin(places);
-	};
+	const onMounted = async (places: OverlayPlaces): Promise<void> => anchorage.begin(places);
 	let daemon = await compose(config, renewal, onMounted, left);
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
@@ -242,7 +243,7 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	if (renewed === undefined) manager.alive();
 	const trimming = setInterval(() => {
 		trimMemory();
-		renewAnchor();
+		anchorage.renew();
 	}, TRIM_EVERY_MS);
 	renewal.started(daemon);
 	let why = await Promise.race([signalled, daemon.closed]);

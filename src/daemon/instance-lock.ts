@@ -28,9 +28,11 @@ const writeNumber = (fd: number): void => {
 const held = new Map<string, number>();
 
 /** The files that are locked, and the descriptors that hold the locks. */
-export const instanceLocks = (): ReadonlyArray<readonly [file: string, fd: number]> => [...held];
+export type InstanceLocks = ReadonlyArray<readonly [file: string, fd: number]>;
 
-/** Takes over a lock whose process was killed. @param fd of the same open file */
+export const instanceLocks = (): InstanceLocks => [...held];
+
+/** Takes over a lock of the hekafsd before. @param fd of the same open file */
 export const inheritInstanceLock = (file: string, fd: number): void => {
 	held.set(file, fd);
 	writeNumber(fd);

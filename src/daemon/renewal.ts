@@ -7,7 +7,7 @@ import {type Launcher} from '../programs/launcher.ts';
 import {type Anchorage} from './anchorage.ts';
 import {type Daemon, type Left} from './compose.ts';
 import {logToStderr} from './log-line.ts';
-import {beginAnew, differenceOf, noteLeft} from './successor.ts';
+import {beginAnew, differenceOf, noteLeft, ownCommand} from './successor.ts';
 
 /** Longer than a start takes on a busy machine. */
 const CHECK_LIMIT_MS = 30_000;
@@ -33,7 +33,7 @@ export interface RenewalOptions {
 	/** What `--check-config` printed when this hekafsd started. */
 	readonly settings: string;
 	readonly launcher: Launcher;
-	readonly anchorage: Pick<Anchorage, 'leave' | 'goOn'>;
+	readonly anchorage: Pick<Anchorage, 'leave'>;
 }
 
 export class Renewal implements Renewing {
@@ -41,6 +41,7 @@ export class Renewal implements Renewing {
 	#daemon: Daemon | undefined;
 	#hasBegun = false;
 	#isStopping = false;
+	#isAnchored = false;
 
 	constructor(options: RenewalOptions) {
 		this.#o = options;
@@ -66,10 +67,8 @@ export class Renewal implements Renewing {
 	async #settingsNow(timeoutMs: number): Promise<string> {
 		// Plugins that can't be used are no reason: they are left out, as at each start.
 		const settingsOnly = ['--check-config', '--plugins', path.join(this.#o.run, 'none')];
-		const args = [...process.execArgv, ...process.argv.slice(1), ...settingsOnly];
-		const {exitCode, stdout, stderr} = await this.#o.launcher.run(process.execPath, args, {
-			timeoutMs,
-		});
+		const args = [...ownCommand().slice(1), ...settingsOnly];
+		const {exitCode, stdout, stderr} = await this.#o.launcher.run(process.execPath, args, {timeoutMs});
 		// It names the remedy, too.
 		if (exitCode !== 0) throw refused(stderr.trim().replace(/^hekafsd: /, '') || `exit code ${exitCode}`);
 		return stdout;
@@ -116,7 +115,7 @@ export class Renewal implements Renewing {
 
 	async #replace(endRest: () => Promise<void>): Promise<void> {
 		await endRest();
-		await this.#o.launcher.end();
+		await this.#o.launcher.end(this.#isAnchored);
 		// The mount is served no more, and the stop takes it away.
 		if (this.#isStopping) return;
 		process.umask(this.#o.launcher.umask);
@@ -127,16 +126,11 @@ export class Renewal implements Renewing {
 	#note(left: Left): void {
 		if (this.#isStopping) throw busy('hekafsd is stopping');
 		noteLeft(this.#o.run, left);
-		// If the next one is killed before it serves.
-		this.#leaveByAnchor(left);
+		// In case the next one is killed before it serves.
+		this.#isAnchored = this.#o.anchorage.leave(left);
 	}
 
 	#leaveByAnchor(left: Left): void {
-		try {
-			this.#o.anchorage.leave(left);
-		} catch (error) {
-			this.#o.anchorage.goOn();
-			throw error;
-		}
+		if (!this.#o.anchorage.leave(left)) throw new Error('no anchor keeps it');
 	}
 }

@@ -9,10 +9,16 @@ import {execve, keepInExec} from '../posix/exec.ts';
 import {close} from '../posix/files.ts';
 import {descriptorsOf} from '../overlay/left-overlay.ts';
 import {type Left} from './compose.ts';
+import {inheritInstanceLock, type InstanceLocks, instanceLocks} from './instance-lock.ts';
 
 /** Another number for another form of `Left`: a hekafsd takes nothing over that it does not know. */
 export const FORMAT = 2;
 const STANDARD_STREAMS = [0, 1, 2];
+
+export const OTHER_VERSION = 'it was of another version';
+/** A line for the log. */
+export const notTakenOver = (why: string): string =>
+	`can't take over from the hekafsd before: ${why}; open files and locks are lost, and the filesystem is mounted anew`;
 
 /** What is left to the next hekafsd lies at these places. Whether it could listen elsewhere is known only when it is too late. */
 const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
@@ -35,33 +41,45 @@ interface Note {
 	readonly format: number;
 	readonly descriptors: readonly number[];
 	readonly left: Left;
+	/** The anchor holds them, too, so they can't be taken anew. */
+	readonly locks: InstanceLocks;
 }
 
 /** Notes what the next hekafsd has to know. @param run the directory of `--run`. Throws what writing the file throws */
 export const noteLeft = (run: string, left: Left): void => {
-	const note: Note = {format: FORMAT, descriptors: descriptorsOf(left.overlay), left};
+	const locks = instanceLocks();
+	const descriptors = [...descriptorsOf(left.overlay), ...locks.map(([, fd]) => fd)];
+	const note: Note = {format: FORMAT, descriptors, left, locks};
 	const file = leftIn(run);
 	rmSync(file, {force: true});
 	writeFileSync(file, JSON.stringify(note), {mode: 0o600, flag: 'wx'});
-	for (const fd of [...STANDARD_STREAMS, ...note.descriptors]) keepInExec(fd, true);
+	for (const fd of [...STANDARD_STREAMS, ...descriptors]) keepInExec(fd, true);
 	process.env['HEKAFS_LEFT'] = file;
 };
 
+/** The command line of this hekafsd. */
+export const ownCommand = (): readonly string[] => [
+	process.execPath,
+	...process.execArgv,
+	...process.argv.slice(1),
+];
+
 /** Begins anew with the program as it is on the disk now. @returns only when that fails: why, in words */
-export const beginAnew = (): string => {
-	const argv = [process.execPath, ...process.execArgv, ...process.argv.slice(1)];
-	return errnoName(execve(process.execPath, argv, process.env));
-};
+export const beginAnew = (): string => errnoName(execve(process.execPath, ownCommand(), process.env));
 
 /** What the hekafsd before has left to this one; undefined: nothing, or in a form that this one does not know. */
-export const takeLeft = (): Left | undefined => {
+export const takeLeft = (log: (text: string) => void): Left | undefined => {
 	const file = process.env['HEKAFS_LEFT'];
 	delete process.env['HEKAFS_LEFT'];
 	if (file === undefined) return undefined;
-	const {format, descriptors, left} = JSON.parse(readFileSync(file, 'utf8')) as Note;
+	const {format, descriptors, left, locks} = JSON.parse(readFileSync(file, 'utf8')) as Note;
 	truncateSync(file);
 	for (const fd of descriptors) keepInExec(fd, false);
-	if (format === FORMAT) return left;
+	if (format === FORMAT) {
+		for (const [lock, fd] of locks) inheritInstanceLock(lock, fd);
+		return left;
+	}
+	log(notTakenOver(OTHER_VERSION));
 	// With the last descriptor of the device the mount ends, and is made anew.
 	for (const fd of descriptors) close(fd);
 	return undefined;

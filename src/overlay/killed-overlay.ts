@@ -14,12 +14,11 @@ import {usedHandleBytes} from './handle-layout.ts';
 import {recordsOf, release, renumber} from './handle-records.ts';
 import {ROOT_NODE, usedNodeBytes} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
-import {type LeftOverlay, recordsOfMount} from './left-overlay.ts';
+import {type LeftOverlay, otherRecords} from './left-overlay.ts';
 import {type SharedState} from './shared-state.ts';
 import {usedSlabBytes} from './slab.ts';
 import {stagedRecordsOf, withStagedDescriptors} from './staging-records.ts';
 import {StagingTable} from './staging-table.ts';
-import {echoIn} from './with-echo.ts';
 
 /** The tables that the next process needs. */
 const TABLES = [
@@ -65,8 +64,6 @@ export interface KilledOverlay {
 	readonly aliveMsAgo: number;
 	/** Of its validators. */
 	readonly patterns: readonly string[];
-	/** The process that has repeated others' changes for it. */
-	readonly echo: number | undefined;
 }
 
 /** A name that the process was just writing when it was killed may be anything. */
@@ -110,11 +107,10 @@ export const overlayOfKilled = (
 			}),
 			handles,
 			staged: staged.map(record => withStagedDescriptors(record, fd => remains.descriptor(fd))),
-			...recordsOfMount({connections}, root),
+			...otherRecords({connections, echo: readTable(remains, tables.echo)}, root),
 		},
 		generation: root.mountGeneration,
 		aliveMsAgo: new GateReader(readTable(remains, tables.gate)).renewedMsAgo,
 		patterns: new CommitRules(readTable(remains, tables.rules)).patterns,
-		echo: echoIn(readTable(remains, tables.echo)),
 	};
 };

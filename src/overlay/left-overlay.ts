@@ -18,6 +18,7 @@ import {
 	stagedRecordsOf,
 	withStagedDescriptors,
 } from './staging-records.ts';
+import {echoIn} from './with-echo.ts';
 
 export interface LeftOverlay {
 	readonly session: LeftSession;
@@ -27,6 +28,8 @@ export interface LeftOverlay {
 	readonly connections: ConnectionsRecord;
 	/** Attributes of the root, in base64. */
 	readonly root: string;
+	/** The process that repeats others' changes for watchers. It may outlive its hekafsd for a moment. */
+	readonly echo?: number | undefined;
 }
 
 /**
@@ -43,17 +46,21 @@ export const recordsOfTables = (
 	const recorder = new Recorder(ring, inodes, writes);
 	for (const {fh, nodeid} of handles) recorder.closed(nodeid, fh);
 	const staged = stagedRecordsOf(state.staging, handles);
-	return {nodes: inodes.records(), handles, staged, ...recordsOfMount(state, root)};
+	return {nodes: inodes.records(), handles, staged, ...otherRecords(state, root)};
 };
 
-/** What is known of the private mount in use. */
-export const recordsOfMount = (
-	{connections}: Pick<SharedState, 'connections'>,
+/** What is known besides files and names. */
+export const otherRecords = (
+	{connections, echo}: Pick<SharedState, 'connections' | 'echo'>,
 	root: CurrentRoot,
-): Pick<LeftOverlay, 'connections' | 'root'> => {
+): Pick<LeftOverlay, 'connections' | 'root' | 'echo'> => {
 	const attributes = Buffer.alloc(STATX_SIZE);
 	root.read(attributes);
-	return {connections: recordOfConnections(connections), root: attributes.toString('base64')};
+	return {
+		connections: recordOfConnections(connections),
+		root: attributes.toString('base64'),
+		echo: echoIn(echo),
+	};
 };
 
 /** Takes the tables over, before the first request is served. */

@@ -2,10 +2,11 @@
  * An anchor is a process that has the memory and the descriptors of this one, and does nothing. When this process is killed, both last as
  * long as the anchor, and another process can take what it needs. (ADR-0081)
  */
-import {closeSync, existsSync, openSync, readSync} from 'node:fs';
+import {closeSync, openSync, readSync} from 'node:fs';
 import {ERRNO} from './errno.ts';
 import {close} from './files.ts';
 import {addressOf, bind, checked, cstring, type CString, nativeMemory, syscallNumber} from './libc.ts';
+import {startTicksOf} from './process-status.ts';
 
 /** linux/sched.h and asm-generic/signal.h */
 const CLONE_VM = 0x100;
@@ -83,8 +84,8 @@ export const weighAnchor = (pid: number, isFormer = false): boolean => {
 		// Somebody else has ended it.
 	}
 	const result = checked(sysWaitpid(pid, null, isFormer ? WNOHANG : 0));
-	// Not a child of this process.
-	return result === -ERRNO.ECHILD ? !existsSync(`/proc/${pid}`) : result !== 0;
+	// Not a child of this process: its parent may be slow to look for it, or never do.
+	return result === -ERRNO.ECHILD ? startTicksOf(pid) === undefined : result !== 0;
 };
 
 /** Where some memory lies, in a process that may be dead when somebody reads this. */

@@ -1,17 +1,21 @@
 /** The messages between hekafsd and the process that starts programs for it. */
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {type ProcessIdentity} from '../posix/process-status.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
 import {type ConfinedEnd, type ConfinedOptions} from './confined.ts';
 
-export interface AnchorProcess {
-	readonly pid: number;
-	/** As in `VerifiedProcess`. */
-	readonly startTicks: string;
+/** What is to be looked after if hekafsd is killed (anchor-guard.ts). */
+export interface Guarded {
+	readonly hekafsd: ProcessIdentity;
+	readonly anchor: ProcessIdentity;
+	/** N of /sys/fs/fuse/connections/N. */
+	readonly connection: number;
+	/** The command line of the next hekafsd; undefined: whoever has started this one starts the next, too. */
+	readonly next: readonly string[] | undefined;
 }
 
 export type LaunchRequest =
-	/** Ends this process if hekafsd is killed and no other one takes over. */
-	| {readonly kind: 'guard'; readonly anchor: AnchorProcess}
+	| {readonly kind: 'guard'; readonly guarded: Guarded | undefined}
 	| {
 			readonly kind: 'run';
 			readonly id: number;

@@ -1,9 +1,10 @@
-/** The process that starts programs for hekafsd (launcher.ts). Ends when hekafsd does. */
+/** The process that starts programs for hekafsd (launcher.ts). Ends when hekafsd and its anchor have ended. */
 import {writeFileSync} from 'node:fs';
+import {readOrNothing} from '../posix/process-status.ts';
+import {guard} from './anchor-guard.ts';
 import {runHere} from './command.ts';
 import {confineHere, type Confined} from './confined.ts';
-import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
-import {type AnchorProcess, type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
+import {type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
 
 const OOM_SCORE = '/proc/self/oom_score_adj';
 const EXEMPT = '-1000';
@@ -11,6 +12,8 @@ const EXEMPT = '-1000';
 // The name that `ps` shows.
 process.title = 'hekafsd-run';
 process.umask(Number(process.argv[2]));
+// What can't be logged, as on a full disk, is lost. Node would end the process instead.
+process.stderr.on('error', () => undefined);
 // hekafsd may exempt itself (ADR-0081). What it starts gets what hekafsd.service has, too.
 if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
@@ -55,31 +58,13 @@ const endPrograms = (): void => {
 	for (const each of confined.values()) each.kill();
 };
 
-/** Of hekafsd. */
-const parent = Number(process.argv[3]);
-const LOOK_MS = 1000;
-/** Longer than the next hekafsd needs to start on a busy machine. */
-const GIVE_UP_MS = 30_000;
-
-/** Without hekafsd everybody who uses the mount waits for the next one. When none comes, they get ENOTCONN. */
-const guard = ({pid, startTicks}: AnchorProcess): void => {
-	let killedAtMs: number | undefined;
-	clearInterval(guarding);
-	guarding = setInterval(() => {
-		if (process.ppid === parent) return;
-		if (killedAtMs === undefined) endPrograms();
-		killedAtMs ??= performance.now();
-		if (performance.now() - killedAtMs < GIVE_UP_MS) return;
-		clearInterval(guarding);
-		if (startTicksOf(pid) === startTicks) process.kill(pid, 'SIGKILL');
-	}, LOOK_MS).unref();
-};
-let guarding: NodeJS.Timeout | undefined;
+let endGuard: (() => void) | undefined;
 
 process.on('message', (request: LaunchRequest) => {
 	switch (request.kind) {
 		case 'guard':
-			guard(request.anchor);
+			endGuard?.();
+			endGuard = request.guarded && guard(request.guarded, endPrograms);
 			break;
 		case 'run':
 			run(request);

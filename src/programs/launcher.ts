@@ -7,7 +7,7 @@ import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
 import {ABANDON_AFTER_MS, type CommandResult, type Run, timedOut} from './command.ts';
 import {type Confine, type ConfinedEnd} from './confined.ts';
-import {type AnchorProcess, fromFailure, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
+import {fromFailure, type Guarded, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL('./launcher-process.js', import.meta.url));
 /** It only waits and passes text on. */
@@ -33,7 +33,7 @@ export class Launcher implements Disposable {
 	readonly #waiting = new Map<number, Waiting>();
 	readonly #confined = new Map<number, Listening>();
 	#child: ChildProcess | undefined;
-	#anchor: AnchorProcess | undefined;
+	#guarded: Guarded | undefined;
 	#last = 0;
 	/** That of hekafsd is 0 once the overlay is mounted. */
 	// eslint-disable-next-line @typescript-eslint/no-deprecated -- nothing else tells it, and no other thread runs yet
@@ -91,26 +91,34 @@ export class Launcher implements Disposable {
 		};
 	};
 
-	/** Has the process end the anchor some time after hekafsd was killed, if no other one has taken over. Nobody waits for ever then. */
-	guard(anchor: AnchorProcess): void {
-		this.#anchor = anchor;
-		this.#sender()({kind: 'guard', anchor});
+	/** Has the process look after an anchor, in place of any other (anchor-guard.ts). */
+	guard(guarded: Guarded): void {
+		this.#guarded = guarded;
+		this.#sender()({kind: 'guard', guarded});
 	}
 
-	/** Ends the process, and waits for that: after execve(2) nobody else would. */
-	async end(): Promise<void> {
+	/**
+	 * Ends the programs before execve(2).
+	 * @param isGuarding the process goes on looking after the anchor, and the next hekafsd ends it. Else this waits for its end: nobody else would
+	 */
+	async end(isGuarding: boolean): Promise<void> {
 		const child = this.#child;
-		if (child === undefined) return;
-		const ended = new Promise<void>(resolve => child.once('exit', () => resolve()));
+		if (child?.connected !== true) return;
+		const ended = new Promise<void>(resolve =>
+			child.once(isGuarding ? 'disconnect' : 'exit', () => resolve()),
+		);
 		child.ref();
-		this[Symbol.dispose]();
+		if (isGuarding) child.disconnect();
+		else this[Symbol.dispose]();
 		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, END_MS).unref())]);
 	}
 
 	/** Ends the process; after that, no program can be started. */
 	[Symbol.dispose](): void {
-		this.#anchor = undefined;
-		if (this.#child?.connected === true) this.#child.disconnect();
+		this.#guarded = undefined;
+		if (this.#child?.connected !== true) return;
+		this.#sender()({kind: 'guard', guarded: undefined});
+		this.#child.disconnect();
 	}
 
 	/** The process; one that was killed is replaced, with the risk that it is there to avoid. */
@@ -122,19 +130,19 @@ export class Launcher implements Disposable {
 	}
 
 	#start(): ChildProcess {
-		const child = fork(PROGRAM, [String(this.#umask), String(process.pid)], {
+		const child = fork(PROGRAM, [String(this.#umask)], {
 			execArgv: SMALL,
 			stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
 			serialization: 'advanced',
 		});
 		this.#child = child;
-		if (this.#anchor !== undefined) child.send({kind: 'guard', anchor: this.#anchor} satisfies LaunchRequest);
+		if (this.#guarded !== undefined) this.guard(this.#guarded);
 		child.on('message', (reply: LaunchReply) => this.#hear(reply));
 		const lost = (): void => {
 			if (this.#child !== child) return;
 			this.#child = undefined;
 			// Nobody else ends the anchor if hekafsd is killed.
-			if (this.#anchor !== undefined) setTimeout(() => this.#sender(), AGAIN_MS).unref();
+			setTimeout(() => this.#guarded && this.#sender(), AGAIN_MS).unref();
 			const error = new HekafsError('HEKAFS_PROGRAM_FAILED', LOST);
 			for (const {reject} of this.#waiting.values()) reject(error);
 			for (const {onEnd} of this.#confined.values()) onEnd({code: null, how: LOST, output: ''});

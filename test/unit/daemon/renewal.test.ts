@@ -22,15 +22,19 @@ test.serial('a hekafsd takes over what it knows; of anything else it closes the 
 	// The cast: these are the parts that name descriptors.
 	const left = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as Left;
 
-	t.is(takeLeft(), undefined);
+	const said: string[] = [];
+	const take = (): Left | undefined => takeLeft(text => said.push(text));
+
+	t.is(take(), undefined);
 	noteLeft(run, left);
-	t.deepEqual(takeLeft(), left);
+	t.deepEqual(take(), left);
 	t.is(statSync(file).size, 0);
-	t.is(takeLeft(), undefined, 'once');
+	t.is(take(), undefined, 'once');
 
 	noteLeft(run, left);
 	writeFileSync(file, JSON.stringify({...JSON.parse(readFileSync(file, 'utf8')), format: 1e9}));
 	t.notThrows(() => fstatSync(fd));
-	t.is(takeLeft(), undefined);
+	t.is(take(), undefined);
 	t.throws(() => fstatSync(fd), {code: 'EBADF'});
+	t.regex(said.join(), /^can't take over .*another version/);
 });

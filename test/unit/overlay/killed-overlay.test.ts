@@ -12,6 +12,7 @@ import {S_IFDIR, S_IFREG, type Identity} from '../../../src/overlay/identity.ts'
 import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
 import {overlayOfKilled, placesOfTables} from '../../../src/overlay/killed-overlay.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {admitEcho} from '../../../src/overlay/with-echo.ts';
 import {dropAnchor, Remains, weighAnchor} from '../../../src/posix/anchor.ts';
 import {close} from '../../../src/posix/files.ts';
 import {LOCK} from '../../../src/posix/locks.ts';
@@ -30,6 +31,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	const tables = openTables(state);
 	tables.root.attach(3, Buffer.alloc(STATX_SIZE, 1), true);
 	tables.rules.publish(['*.json', 'a/**']);
+	admitEcho(state.echo, 4711);
 	const {inodes, handles, held} = tables;
 	const parent = inodes.reference(identity(10, S_IFDIR), ROOT_NODE, Buffer.from('d'));
 	const nodeid = inodes.reference(identity(11), parent, Buffer.from('file'));
@@ -61,7 +63,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	}
 	t.false(existsSync(`/proc/${anchor}`), 'no zombie stays');
 	if (typeof killed === 'string') return void t.fail(killed);
-	t.like(killed, {generation: 3, patterns: ['*.json', 'a/**'], echo: undefined});
+	t.like(killed, {generation: 3, patterns: ['*.json', 'a/**'], overlay: {echo: 4711}});
 	const {overlay} = killed;
 	t.deepEqual(
 		overlay.nodes.map(({nodeid: node, name}) => [node, name]),

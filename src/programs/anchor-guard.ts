@@ -1,0 +1,62 @@
+/**
+ * Sees to it that nobody waits for ever in the mount of a hekafsd that was killed. Runs in the process that starts programs, which outlives
+ * hekafsd. (ADR-0081)
+ */
+import {spawn} from 'node:child_process';
+import {writeFileSync} from 'node:fs';
+import {isRunning, readOrNothing} from '../posix/process-status.ts';
+import {type Guarded} from './launch-protocol.ts';
+
+/** The anchor keeps hekafsd's end of the channel open, so no event tells of its death. */
+const LOOK_MS = 500;
+/** Longer than the next hekafsd needs to start on a busy machine. */
+const GIVE_UP_MS = 30_000;
+
+const say = (text: string): void => void process.stderr.write(`hekafsd: ${text}\n`);
+
+/** A thread of the killed process that hangs in a mount keeps the device open, as the anchor does. */
+const abort = (connection: number): void => {
+	// The kernel gives the number of an ended connection to the next mount.
+	const isOurs = new RegExp(`^\\d+ \\d+ 0:${connection} .* - fuse\\.hekafs `, 'm');
+	try {
+		if (isOurs.test(readOrNothing('/proc/self/mountinfo')))
+			writeFileSync(`/sys/fs/fuse/connections/${connection}/abort`, '1');
+	} catch {
+		// Without fusectl the mount ends with the last thread.
+	}
+};
+
+/**
+ * Looks after an anchor until it has ended, and keeps this process running for so long.
+ * @param onKilled called once, when hekafsd is found dead
+ * @returns ends that
+ */
+export const guard = ({hekafsd, anchor, connection, next}: Guarded, onKilled: () => void): (() => void) => {
+	let killedAtMs: number | undefined;
+	let isStarting = false;
+	const startNext = ([program, ...args]: readonly string[]): void => {
+		isStarting = true;
+		say(`process ${hekafsd.pid} was killed; starting the next one`);
+		// In this process group: autofs lets only the group that has mounted pass.
+		const child = spawn(program!, args, {stdio: ['ignore', 'inherit', 'inherit']});
+		for (const event of ['exit', 'error']) child.on(event, () => (isStarting = false));
+		child.unref();
+	};
+	const look = (): void => {
+		if (!isRunning(anchor)) return end();
+		if (isRunning(hekafsd)) return;
+		if (killedAtMs === undefined) onKilled();
+		killedAtMs ??= performance.now();
+		if (performance.now() - killedAtMs >= GIVE_UP_MS) {
+			say(`no hekafsd has taken over within ${GIVE_UP_MS / 1000} s; the mount is given up`);
+			abort(connection);
+			process.kill(anchor.pid, 'SIGKILL');
+			return end();
+		}
+		// This process gets another parent when the last thread of hekafsd has ended. Before that nobody can take over.
+		if (next !== undefined && !isStarting && process.ppid !== hekafsd.pid) startNext(next);
+	};
+	const timer = setInterval(look, LOOK_MS);
+	const end = (): void => clearInterval(timer);
+	return end;
+};
