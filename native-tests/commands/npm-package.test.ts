@@ -78,7 +78,7 @@ mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay 
 printf '#!/bin/sh\\necho "\${0##*/} $*" >>/run/calls\\n' >systemctl && chmod 755 systemctl &&
 cp systemctl hekafsd && cp systemctl hfs_config`;
 
-nativeTest(LAB, 'install-units restarts a service that still runs the version before', async t => {
+nativeTest(LAB, 'install-units reloads a service that still runs the version before', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
 	await h1.shell(STAND_INS);
@@ -86,7 +86,7 @@ nativeTest(LAB, 'install-units restarts a service that still runs the version be
 	await h1.run([path.join(repositoryPath, 'packaging/install-units')], {env});
 	t.is(
 		await h1.readFile('/run/calls'),
-		'hekafsd --version\nsystemctl daemon-reload\nsystemctl try-restart hekafsd.service\n',
+		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\n',
 	);
 	// The Debian package takes its place.
 	await h1.shell('rm /run/calls; mkdir -p /usr/lib/hekafs/bin; touch /usr/lib/hekafs/bin/node');
