@@ -5,13 +5,18 @@ import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {withGenerated} from '../support/generated-part.ts';
 import {repositoryPath} from '../support/programs.ts';
+import {FAULTS} from './faults.ts';
 import {check} from './run.ts';
 import {summaryOf} from './summary.ts';
 
-const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--no-report] [--evidence DIR]
+const NAMES = Object.keys(FAULTS)
+	.map(name => `\n                  ${name}`)
+	.join('');
+const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--fault NAME]… [--no-report] [--evidence DIR]
 
   --minutes N   how long things break (default: 10)
   --seed N      what breaks, where, for how long (default: a random one, which is printed)
+  --fault NAME  only this fault, or these:${NAMES}
   --no-report   leave docs/RELIABILITY.md as it is
   --evidence D  when something is wrong, write logs, journals and the bricks' attributes to this directory
 `;
@@ -23,6 +28,7 @@ const {values} = parseArgs({
 	options: {
 		minutes: {type: 'string', default: '10'},
 		seed: {type: 'string'},
+		fault: {type: 'string', multiple: true},
 		'no-report': {type: 'boolean'},
 		evidence: {type: 'string'},
 		help: {type: 'boolean'},
@@ -40,6 +46,10 @@ const main = async (): Promise<number> => {
 		process.stdout.write(USAGE);
 		return 0;
 	}
+	if (values.fault?.every(name => name in FAULTS) === false) {
+		process.stderr.write(USAGE);
+		return 2;
+	}
 	if (process.getuid?.() !== 0) {
 		process.stderr.write('npm run test:history needs root: it makes namespaces and mounts\n');
 		return 7;
@@ -51,6 +61,7 @@ const main = async (): Promise<number> => {
 	const checked = await check({
 		seed,
 		durationMs: minutes * 60_000,
+		faults: values.fault,
 		onEvent: say,
 		...(evidence !== undefined && {evidence}),
 	});

@@ -34,6 +34,8 @@ export interface CheckOptions {
 	readonly seed: number;
 	/** How long things break. */
 	readonly durationMs: number;
+	/** Names in `FAULTS`; default: all. */
+	readonly faults?: readonly string[] | undefined;
 	readonly onEvent: (text: string) => void;
 	/** Directory for what helps to find the cause, when something is wrong. */
 	readonly evidence?: string;
@@ -85,7 +87,7 @@ class Run {
 	async breakHosts(hosts: readonly Host[], seed: number): Promise<void> {
 		const random = randomFrom(seed);
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
-		const names = Object.keys(FAULTS);
+		const names = this.#o.faults ?? Object.keys(FAULTS);
 		for (;;) {
 			await this.#calm;
 			if (performance.now() >= this.#endMs) return;
