@@ -58,13 +58,13 @@ nativeTest(NEEDS, 'SIGTERM while it starts leaves no mount', async t => {
 	t.is(daemon.mountedType(), undefined);
 });
 
-nativeTest(NEEDS, 'after kill -9 the next start takes the stale mount over', async t => {
+nativeTest(NEEDS, 'after kill -9 the next start takes the mount over', async t => {
 	await using daemon = new LocalDaemon();
 	const running = await daemon.start();
 	await daemon.shell('echo before > "$1"/kept');
 	running.child.kill('SIGKILL');
 	await running.ended;
-	t.is(daemon.mountedType(), 'fuse.hekafs', 'the mount is stale now');
+	t.is(daemon.mountedType(), 'fuse.hekafs', 'it waits for the next hekafsd');
 	await daemon.start();
 	t.is((await daemon.shell('cat "$1"/kept')).stdout, 'before\n');
 	t.is((await daemon.hfs('status')).exitCode, 0);

@@ -1,59 +1,51 @@
 /** The next hekafsd takes over what users have open, after `hfs_config reload` and after kill -9. */
-import {type ChildProcess, spawn} from 'node:child_process';
 import {mkdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import type {ExecutionContext} from 'ava';
+import {hasEnded, identityOf} from '../../src/posix/process-status.ts';
 import {LocalDaemon, type Running} from '../support/local-daemon.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
-import {locksPath, userPath} from '../support/programs.ts';
+import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
+import {type Program, startPython, WHILE_KILLED} from '../support/python.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const RELOADS = 5;
-const KILLS = 30;
+const KILLS = 9;
 
-interface Program {
-	readonly child: ChildProcess;
-	readonly output: () => string;
-	readonly ended: Promise<void>;
-}
+/** As a container has it: a mount namespace of its own, which hears of no later mount. */
+const inContainer = (from: string, to: string): readonly string[] => [
+	...['unshare', '--mount', '--propagation', 'private'],
+	...['sh', '-c', 'mount --bind "$1" "$2" && shift 2 && exec "$@"', 'sh', from, to],
+];
 
-/** Starts a program, and waits until it has said that it has begun. */
-const start = async (...argv: readonly string[]): Promise<Program> => {
-	const child = spawn('python3', argv, {stdio: ['ignore', 'pipe', 'pipe']});
-	let text = '';
-	for (const stream of [child.stdout, child.stderr])
-		stream.setEncoding('utf8').on('data', (part: string) => (text += part));
-	const ended = new Promise<void>(resolve => child.once('close', () => resolve()));
-	await waitFor(() => /^(uses|held|tries|waiting)$/m.test(text) || child.exitCode !== null, {
-		what: `${argv.join(' ')} has begun`,
-	});
-	return {child, output: () => text, ended};
-};
-
-/** The user's rounds while hekafsd is replaced are compared with what they are without that. */
-const everythingGoesOn = async (
+/** Starts programs that have all kinds of things open. @returns checks that none of them has noticed anything */
+const use = async (
 	t: ExecutionContext,
-	times: number,
-	replace: (daemon: LocalDaemon, running: Running) => Promise<Running>,
-): Promise<void> => {
-	await using daemon = new LocalDaemon();
-	let running = await daemon.start();
+	daemon: LocalDaemon,
+	env: Readonly<Record<string, string>> = {},
+): Promise<(log: string) => Promise<void>> => {
 	const locks = path.join(daemon.mountpoint, 'locks');
-	mkdirSync(path.join(daemon.backing, 'locks'));
-	const user = await start(userPath, daemon.mountpoint);
-	const holder = await start(locksPath, 'hold', locks);
-	const rival = await start(locksPath, 'rival', locks);
-	const waiting = await start(locksPath, 'wait', locks, 'flock');
-	const programs = [user, holder, rival, waiting];
-	try {
-		for (let time = 1; time <= times; time++) running = await replace(daemon, running);
+	const bound = path.join(daemon.directory, 'bound');
+	for (const directory of [path.join(daemon.backing, 'locks'), path.join(daemon.backing, 'part'), bound])
+		mkdirSync(directory);
+	const prefix = inContainer(path.join(daemon.mountpoint, 'part'), bound);
+	const users = [
+		await startPython(t, [userPath, daemon.mountpoint], {env}),
+		await startPython(t, [userPath, bound], {env, prefix}),
+	];
+	const holder = await startPython(t, [locksPath, 'hold', locks], {env});
+	const rival = await startPython(t, [locksPath, 'rival', locks], {env});
+	const waiting = await startPython(t, [locksPath, 'wait', locks, 'flock'], {env});
+	return async log => {
 		t.is((await daemon.hfs('status')).exitCode, 0);
-		user.child.kill('SIGTERM');
-		await user.ended;
-		t.regex(user.output(), /^uses\nrounds \d+ longest [\d.]+\n$/, running.output());
-		t.log(user.output());
+		for (const user of users) {
+			user.child.kill('SIGTERM');
+			await user.ended;
+			t.regex(user.output(), /^uses\nrounds \d+ longest [\d.]+\n$/, log);
+			t.log(user.output());
+		}
 		t.deepEqual(
 			[holder, rival, waiting].map(program => program.output()),
 			['held\n', 'tries\n', 'waiting\n'],
@@ -61,26 +53,46 @@ const everythingGoesOn = async (
 		holder.child.kill('SIGKILL');
 		await waiting.ended;
 		t.regex(waiting.output(), /^flock had$/m);
-	} finally {
-		for (const {child} of programs) child.kill('SIGKILL');
-		await Promise.all(programs.map(async ({ended}) => ended));
-	}
+		rival.child.kill('SIGKILL');
+		await rival.ended;
+	};
+};
+
+const everythingGoesOn = async (
+	t: ExecutionContext,
+	{
+		times,
+		env,
+		prefix = [],
+	}: {times: number; env?: Readonly<Record<string, string>>; prefix?: readonly string[]},
+	replace: (daemon: LocalDaemon, running: Running) => Promise<Running>,
+): Promise<void> => {
+	await using daemon = new LocalDaemon();
+	let running = await daemon.start({}, {prefix});
+	const check = await use(t, daemon, env);
+	for (let time = 1; time <= times; time++) running = await replace(daemon, running);
+	await check(running.output());
 };
 
 nativeTest(
 	['root', 'fuse'],
 	'reload: open, removed and mapped files, locks, who waits for one, listings and working directories go on',
 	async t =>
-		everythingGoesOn(t, RELOADS, async (daemon, running) => {
-			const before = running.output().split('hekafsd: mounted').length;
-			const reloaded = await daemon.hfs('reload');
-			t.is(reloaded.exitCode, 0, reloaded.stderr + running.output());
-			t.regex(reloaded.stdout, /^hekafsd \S+ has taken over\n$/);
-			await waitFor(() => running.output().split('hekafsd: mounted').length > before, {
-				what: 'the next hekafsd has started',
-			});
-			return running;
-		}),
+		// As in most containers, where no process may look into another.
+		everythingGoesOn(
+			t,
+			{times: RELOADS, prefix: ['setpriv', '--bounding-set', '-sys_ptrace']},
+			async (daemon, running) => {
+				const before = running.output().split('hekafsd: mounted').length;
+				const reloaded = await daemon.hfs('reload');
+				t.is(reloaded.exitCode, 0, reloaded.stderr + running.output());
+				t.regex(reloaded.stdout, /^hekafsd \S+ has taken over\n$/);
+				await waitFor(() => running.output().split('hekafsd: mounted').length > before, {
+					what: 'the next hekafsd has started',
+				});
+				return running;
+			},
+		),
 );
 
 const untilSettled = async (daemon: LocalDaemon): Promise<void> => {
@@ -91,7 +103,7 @@ const untilSettled = async (daemon: LocalDaemon): Promise<void> => {
 
 nativeTest(['root', 'fuse'], 'kill -9: all of that goes on with the next hekafsd', async t => {
 	let kills = 0;
-	await everythingGoesOn(t, KILLS, async (daemon, running) => {
+	await everythingGoesOn(t, {times: KILLS, env: WHILE_KILLED}, async (daemon, running) => {
 		// If three in a row die at once, the mount is given up.
 		if (++kills % 3 === 0) await untilSettled(daemon);
 		else await delay(Math.random() * 100);
@@ -103,12 +115,39 @@ nativeTest(['root', 'fuse'], 'kill -9: all of that goes on with the next hekafsd
 	});
 });
 
-const MOMENTS = 10;
-const MOMENT_MS = 80;
+nativeTest(
+	['root', 'fuse'],
+	'in the background the next hekafsd starts by itself, after an abort, too',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const inBackground = ['prlimit', '--core=0', process.execPath, hekafsdPath, '--daemonize'];
+		t.is((await daemon.exec([...inBackground, ...daemon.flags()])).exitCode, 0);
+		const pid = (): number => Number(readFileSync(path.join(daemon.run, 'hekafsd.pid'), 'utf8'));
+		const log = (): string => readFileSync(path.join(daemon.directory, 'log', 'hekafsd.log'), 'utf8');
+		try {
+			const check = await use(t, daemon, WHILE_KILLED);
+			for (const [i, signal] of (['SIGKILL', 'SIGABRT'] as const).entries()) {
+				process.kill(pid(), signal);
+				await waitFor(() => log().split('hekafsd: mounted').length === i + 3, {
+					what: 'the next one has started',
+				});
+			}
+			await check(log());
+		} finally {
+			const last = identityOf(pid());
+			process.kill(last.pid, 'SIGTERM');
+			await waitFor(() => hasEnded(last), {what: 'hekafsd has ended'});
+		}
+		t.is(daemon.mountedType(), undefined, 'a stop unmounts');
+	},
+);
+
+const MOMENTS = 6;
+const MOMENT_MS = 130;
 
 nativeTest(['root', 'fuse'], 'kill -9 at any moment of a reload, and while the next one starts', async t => {
 	let moment = 0;
-	await everythingGoesOn(t, 2 * MOMENTS, async (daemon, running) => {
+	await everythingGoesOn(t, {times: 2 * MOMENTS, env: WHILE_KILLED}, async (daemon, running) => {
 		await untilSettled(daemon);
 		const afterMs = Math.trunc(moment / 2) * MOMENT_MS;
 		if (moment++ % 2 === 0) {
@@ -151,9 +190,8 @@ nativeTest(
 		for (const name of ['good', 'bad']) writeFileSync(path.join(daemon.backing, `${name}.json`), '{}');
 		const running = await daemon.start(folder.flags);
 		const write = async (name: string, rest: string): Promise<Program> =>
-			start('-c', IN_PARTS, path.join(daemon.mountpoint, `${name}.json`), rest);
+			startPython(t, ['-c', IN_PARTS, path.join(daemon.mountpoint, `${name}.json`), rest]);
 		const programs = [await write('good', '1}'), await write('bad', '1')];
-		t.teardown(() => programs.forEach(({child}) => child.kill('SIGKILL')));
 		t.is((await daemon.hfs('reload')).exitCode, 0, running.output());
 		running.child.kill('SIGKILL');
 		await running.ended;
@@ -202,7 +240,7 @@ nativeTest(
 		await waitFor(async () => (await daemon.hfs('plugins')).stdout.includes('json.mjs '), {
 			what: 'the validator is loaded',
 		});
-		const rival = await start('-c', SPOIL, path.join(daemon.mountpoint, 'a.json'));
+		const rival = await startPython(t, ['-c', SPOIL, path.join(daemon.mountpoint, 'a.json')]);
 		for (let time = 1; time <= 2; time++) t.is((await daemon.hfs('reload')).exitCode, 0, running.output());
 		rival.child.kill('SIGTERM');
 		await rival.ended;

@@ -1,14 +1,20 @@
 /** Each hekafsd of three nodes is killed thirty times, and nobody notices. */
 import {untilSentinel} from '../support/cluster.ts';
+import {WHILE_KILLED} from '../support/python.ts';
 import {goesOnWhile, killAndStart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const KILLS = 30;
 
-nativeTest([...LAB, 'gluster'], 'thirty times kill -9 of each hekafsd', async t => {
+nativeTest([...LAB, 'gluster', 'inotify'], 'thirty times kill -9 of each hekafsd', async t => {
 	t.timeout(900_000);
-	await goesOnWhile(t, KILLS, async (cluster, host) => {
-		await killAndStart(cluster, host);
-		await untilSentinel(host, 'healthy', true);
-	});
+	await goesOnWhile(
+		t,
+		KILLS,
+		async (cluster, host) => {
+			await killAndStart(cluster, host);
+			await untilSentinel(host, 'healthy', true);
+		},
+		WHILE_KILLED,
+	);
 });

@@ -3,6 +3,7 @@ import {type ChildProcess, spawn} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
+import {isRunning, type ProcessIdentity} from '../../src/posix/process-status.ts';
 import {type CommandOptions, type CommandResult, runCommand} from './run-command.ts';
 import {hekafsdPath, hfsConfigPath} from './programs.ts';
 import {PATIENCE_MS, waitFor} from './wait-for.ts';
@@ -127,16 +128,16 @@ export class LocalDaemon implements AsyncDisposable {
 	}
 
 	/** Ends what a killed hekafsd has left for the next one: its mount is dead then. */
-	dropAnchor(): void {
+	#endAnchor(): void {
 		const file = path.join(this.run, 'anchor.json');
 		if (!existsSync(file)) return;
-		const {anchor} = JSON.parse(readFileSync(file, 'utf8')) as {anchor: {pid: number; startTicks: string}};
-		if (existsSync(`/proc/${anchor.pid}`)) process.kill(anchor.pid, 'SIGKILL');
+		const {anchor} = JSON.parse(readFileSync(file, 'utf8')) as {anchor: ProcessIdentity};
+		if (isRunning(anchor)) process.kill(anchor.pid, 'SIGKILL');
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		await this.stop();
-		this.dropAnchor();
+		this.#endAnchor();
 		await this.exec(['umount', '-l', this.mountpoint]);
 		await this.exec(['chattr', '-i', this.mountpoint]);
 		rmSync(this.directory, {recursive: true, force: true});

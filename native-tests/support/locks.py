@@ -74,7 +74,7 @@ def wait(directory, kind):
             break
         except OSError as error:
             # Nobody gives locks without a quorum.
-            if error.errno != errno.ENOLCK:
+            if error.errno != errno.ENOLCK and (error.errno != errno.EIO or 'EIO_IS_ALLOWED' not in os.environ):
                 raise
             time.sleep(0.1)
     say(kind, 'had')

@@ -4,21 +4,24 @@ import {Cluster, ROOT, statusOf} from './cluster.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {locksPath, userPath} from './programs.ts';
+import {EVENT_FORMAT, Watching} from './watching.ts';
 
 /**
  * Nobody may notice: no operation fails, no line is lost or written twice, and locks stay with their holders at every moment.
  * @param replace replaces the hekafsd of a host, and waits until the next one serves
+ * @param env of the programs
  */
 export const goesOnWhile = async (
 	t: ExecutionContext,
 	rounds: number,
 	replace: (cluster: Cluster, host: Host) => Promise<void>,
+	env: Readonly<Record<string, string>> = {},
 ): Promise<void> => {
 	await using cluster = await Cluster.serving(3);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.run(['mkdir', `${ROOT}/locks`, `${ROOT}/one`, `${ROOT}/two`]);
+	await h1.run(['mkdir', `${ROOT}/locks`, `${ROOT}/one`, `${ROOT}/two`, `${ROOT}/watched`]);
 	const begin = async (host: Host, ...argv: readonly string[]): Promise<HostProcess> => {
-		const program = await host.spawn(['python3', ...argv]);
+		const program = await host.spawn(['python3', ...argv], env);
 		await program.waitForOutput(/^(uses|held|tries|waiting)$/m);
 		return program;
 	};
@@ -26,12 +29,19 @@ export const goesOnWhile = async (
 	const holder = await begin(h1, locksPath, 'hold', `${ROOT}/locks`);
 	const rival = await begin(h2, locksPath, 'rival', `${ROOT}/locks`);
 	const waiting = await begin(h3, locksPath, 'wait', `${ROOT}/locks`, 'flock');
+	const watcher = await h2.spawn(['inotifywait', '-m', '--format', EVENT_FORMAT, `${ROOT}/watched`]);
+	await watcher.waitForOutput(/Watches established/);
+	const watching = new Watching(() => watcher.output(), ROOT);
 	const mounts = async (): Promise<readonly number[]> =>
 		Promise.all(cluster.lab.hosts.map(async host => (await statusOf(host)).gate.generation));
 	const before = await mounts();
 	for (let round = 0; round < rounds; round++)
 		for (const host of cluster.lab.hosts) {
+			// Right before: h2 may hear of it only from its next hekafsd.
+			const name = `watched/${round}-${host.name}`;
+			await h3.run(['touch', `${ROOT}/${name}`]);
 			await replace(cluster, host);
+			await watching.until([`CREATE ${name}`]);
 			const said = [holder, rival, waiting].map(program => program.output());
 			t.deepEqual(said, ['held\n', 'tries\n', 'waiting\n'], cluster.outputOf(host).slice(-4000));
 		}

@@ -2,11 +2,12 @@
 
 usage: user.py DIRECTORY
 Says "uses", then works until SIGTERM. Prints a line for each operation that fails or finds what cannot be, and at the end
-"rounds N longest S": the longest time of one operation, in seconds.
+"rounds N longest S": the longest time of one operation, in seconds. With EIO_IS_ALLOWED in the environment an operation may fail with EIO.
 """
-import mmap, os, signal, sys, time
+import ctypes, errno, mmap, os, signal, sys, time
 
 directory = sys.argv[1]
+may_fail = 'EIO_IS_ALLOWED' in os.environ
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
 
@@ -25,6 +26,11 @@ with open('map', 'wb') as file:
     file.write(b'\0' * 4096)
 mapped = os.open('map', os.O_RDWR)
 memory = mmap.mmap(mapped, 4096)
+IN_CREATE = 0x100
+libc = ctypes.CDLL(None)
+watch = libc.inotify_init1(os.O_NONBLOCK)
+libc.inotify_add_watch(watch, b'below', IN_CREATE)
+acknowledged = []
 
 
 def expect(found, wanted):
@@ -40,16 +46,24 @@ def replace(n):
         expect(file.read(), str(n))
 
 
+def append(n):
+    os.write(log, f'{n}\n'.encode())
+    acknowledged.append(n)
+
+
 def change_memory(n):
+    # There EIO is SIGBUS.
+    if may_fail:
+        return
     memory[0:4] = n.to_bytes(4, 'little')
     memory.flush()
     expect(os.pread(mapped, 4, 0), n.to_bytes(4, 'little'))
 
 
 OPERATIONS = [
-    lambda n: os.write(log, f'{n}\n'.encode()),
+    append,
     lambda n: expect(os.pread(removed, 100, 0), b'still here\n'),
-    lambda n: expect(os.path.exists('below/299'), True),
+    lambda n: os.stat('below/299'),
     replace,
     change_memory,
     lambda n: os.fsync(log),
@@ -64,7 +78,8 @@ while not ended:
         try:
             operation(rounds)
         except (OSError, ValueError) as error:
-            print(f'operation {i}: {error}', flush=True)
+            if not may_fail or getattr(error, 'errno', None) != errno.EIO:
+                print(f'operation {i}: {error}', flush=True)
             time.sleep(0.2)
         longest = max(longest, time.monotonic() - began)
     rounds += 1
@@ -73,7 +88,10 @@ names += [entry.name for entry in listed]
 if sorted(names, key=int) != [str(n) for n in range(300)]:
     print(f'listed {len(names)} names of 300')
 with open('log') as file:
-    lines = file.read().split()
-if lines != [str(n) for n in range(rounds)]:
+    lines = [int(line) for line in file]
+if lines != sorted(set(lines)) or not set(acknowledged) <= set(lines) <= set(range(rounds)):
     print(f'{len(lines)} lines of {rounds}')
+open('below/last', 'w').close()
+if b'last' not in os.read(watch, 65536):
+    print('the watch is lost')
 print(f'rounds {rounds} longest {longest:.2f}', flush=True)

@@ -1,0 +1,111 @@
+/** Where the next hekafsd can't take over, or none comes, the mount ends: nobody waits for ever. (ADR-0081) */
+import {readFileSync, writeFileSync} from 'node:fs';
+import path from 'node:path';
+import type {ExecutionContext} from 'ava';
+import {LocalDaemon, type Running} from '../support/local-daemon.ts';
+import {copyBuild, makeIncompatible} from '../support/other-build.ts';
+import {type Program, startPython} from '../support/python.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const NEEDS = ['root', 'fuse'] as const;
+
+/** Has a file open, and writes to it until that fails for good. */
+const WRITER = `import errno, os, sys, time
+fd = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
+print('uses', flush=True)
+while True:
+    try: os.pwrite(fd, b'x', 0)
+    except OSError as error:
+        if error.errno in (errno.ENOTCONN, errno.ECONNABORTED): break
+    time.sleep(0.01)
+print('the mount has ended')`;
+
+const startWriter = async (t: ExecutionContext, daemon: LocalDaemon): Promise<Program> =>
+	startPython(t, ['-c', WRITER, path.join(daemon.mountpoint, 'file')]);
+
+const isReleased = async (t: ExecutionContext, writer: Program): Promise<void> => {
+	await waitFor(() => writer.output().includes('the mount has ended'), {what: 'the writer is told'});
+	t.pass();
+};
+
+const isMountedAnew = async (
+	t: ExecutionContext,
+	daemon: LocalDaemon,
+	next: Running,
+	why: RegExp,
+): Promise<void> => {
+	t.regex(next.output(), /can't take over from the hekafsd before: .*mounted anew/);
+	t.regex(next.output(), why);
+	t.is((await daemon.shell('echo new >"$1"/other && cat "$1"/other')).stdout, 'new\n', next.output());
+};
+
+const kill = async ({child, ended}: Running): Promise<void> => {
+	child.kill('SIGKILL');
+	await ended;
+};
+
+nativeTest(NEEDS, 'after a crash a hekafsd of another version says so, and mounts anew', async t => {
+	await using daemon = new LocalDaemon();
+	const program = copyBuild(daemon.directory);
+	makeIncompatible(program);
+	const running = await daemon.start();
+	const writer = await startWriter(t, daemon);
+	await kill(running);
+	await isMountedAnew(t, daemon, await daemon.start({}, {program}), /another version/);
+	await isReleased(t, writer);
+});
+
+nativeTest(
+	NEEDS,
+	'so does one that a reload brings, if it does not know the form of what is left',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const program = copyBuild(daemon.directory);
+		const running = await daemon.start({}, {program});
+		const writer = await startWriter(t, daemon);
+		makeIncompatible(program);
+		await daemon.hfs('reload');
+		await waitFor(
+			() => running.output().split('hekafsd: mounted').length > 2 || running.child.exitCode !== null,
+			{
+				what: 'the next hekafsd has started',
+			},
+		);
+		await isMountedAnew(t, daemon, running, /another version/);
+		await isReleased(t, writer);
+	},
+);
+
+nativeTest(NEEDS, 'when three in a row die of the takeover, the fourth mounts anew', async t => {
+	await using daemon = new LocalDaemon();
+	const dying = copyBuild(daemon.directory);
+	const dies = 'process.stdout.write = () => process.kill(process.pid, "SIGKILL");';
+	writeFileSync(dying, readFileSync(dying, 'utf8').replace('\n', `\n${dies}\n`));
+	const running = await daemon.start();
+	const writer = await startWriter(t, daemon);
+	await kill(running);
+	for (let time = 1; time <= 3; time++) {
+		const next = daemon.spawn({}, {program: dying});
+		t.is((await next.ended).signal, 'SIGKILL', next.output());
+		t.is(writer.output(), 'uses\n');
+	}
+	await isMountedAnew(t, daemon, await daemon.start(), /3 have tried/);
+	await isReleased(t, writer);
+});
+
+nativeTest(NEEDS, 'when none comes, also in the midst of a reload, the mount ends by itself', async t => {
+	await using killed = new LocalDaemon();
+	await using reloaded = new LocalDaemon();
+	const program = copyBuild(reloaded.directory);
+	const [running] = await Promise.all([killed.start(), reloaded.start({}, {program})]);
+	const writers = [await startWriter(t, killed), await startWriter(t, reloaded)];
+	await kill(running);
+	const dies = 'if (process.env.HEKAFS_LEFT) process.kill(process.pid, "SIGKILL");';
+	writeFileSync(program, readFileSync(program, 'utf8').replace('\n', `\n${dies}\n`));
+	await reloaded.hfs('reload');
+	for (const writer of writers) await isReleased(t, writer);
+	await waitFor(() => running.output().includes('the mount is given up'), {what: 'the log says so'});
+	await killed.start();
+	t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
+});
