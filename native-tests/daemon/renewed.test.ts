@@ -142,6 +142,24 @@ nativeTest(
 	},
 );
 
+nativeTest(
+	['root', 'fuse'],
+	"the kernel's limit on requests stays that of the mount, whatever the machine has now",
+	async t => {
+		await using daemon = new LocalDaemon();
+		const running = await daemon.start();
+		running.child.kill('SIGKILL');
+		await running.ended;
+		// In place of sysctl, which would change it for all mounts of the machine.
+		const note = path.join(daemon.run, 'anchor.json');
+		const limits = '"requestLimits":{"defaultS":0,"maxS":4711}';
+		writeFileSync(note, readFileSync(note, 'utf8').replace(/"requestLimits":\{.*?\}/, limits));
+		await daemon.start();
+		t.is((await daemon.hfs('reload')).exitCode, 0);
+		t.true(readFileSync(note, 'utf8').includes(limits));
+	},
+);
+
 const MOMENTS = 6;
 const MOMENT_MS = 130;
 

@@ -207,7 +207,7 @@ const trimMemory = (): void => {
 /** Logs limits of the kernel at the start: when it ends a mount because of them, no admin would think of them. */
 const tellTimeLimits = ({backend}: DaemonConfig): void => {
 	for (const text of timeLimitTexts(readRequestLimits(), backend.kind))
-		log(`${text}; to lift it: ${LIFT_TIME_LIMITS}, then start hekafsd again`);
+		log(`${text}; to lift it: ${LIFT_TIME_LIMITS}, then stop hekafsd and start it`);
 };
 
 const run = async (config: DaemonConfig, settings: string): Promise<number> => {

@@ -57,7 +57,7 @@ const timeLimitFindings = (limits: Limits, self: SelfSeen): readonly Finding[] =
 			texts.join('; '),
 			here(
 				self.backend === 'gluster' ? `${LIFT_TIME_LIMITS} && ${hfs(self, 'remount')}` : LIFT_TIME_LIMITS,
-				'Lifts the limits until the next boot: take them out of /etc/sysctl.d, too. Lock waits are free of them from the next start of hekafsd.',
+				'Lifts the limits until the next boot: take them out of /etc/sysctl.d, too. Lock waits are free of them once hekafsd was stopped and started.',
 			),
 		),
 	];
@@ -259,7 +259,11 @@ const hekafsd = ({hekafsd: seen, self}: Observations): Examined =>
 			}
 			case 'silent': {
 				const kill = service.pid === null ? '' : `kill -KILL ${service.pid}; `;
-				const remedy = restart(self, kill, 'Ends it and starts it again.');
+				const remedy = restart(
+					self,
+					kill,
+					'Ends it and starts it again, unless the next one has started by itself.',
+				);
 				return found(finding('hekafsd-silent', self.hostname, service.problem, remedy));
 			}
 		}

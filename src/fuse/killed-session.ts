@@ -3,6 +3,7 @@ import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {Control} from './control.ts';
 import {placesIn, type QueueBuffers, RequestQueue} from './queue.ts';
+import {type RequestLimits} from './request-limits.ts';
 import {IN_HEADER_SIZE, isRelease, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeResend} from './wire/notify.ts';
 import {encodeErrorReply} from './wire/reply.ts';
@@ -12,11 +13,16 @@ type QueuePlaces = Omit<QueueBuffers, 'cells' | 'bytes'> & {
 	readonly bytes: MemoryPlace;
 };
 
-/** Where a process has what the next one needs. */
-export interface SessionPlaces {
-	/** Its descriptor of the device. */
+interface Mount {
+	/** A descriptor of the device. */
 	readonly fd: number;
 	readonly connection: number;
+	/** Those of the machine when it was mounted: the kernel keeps them for the mount. */
+	readonly requestLimits: RequestLimits;
+}
+
+/** Where a process has what the next one needs. */
+export interface SessionPlaces extends Mount {
 	readonly control: MemoryPlace;
 	/** The requests that no thread has taken yet. */
 	readonly queue: QueuePlaces;
@@ -25,10 +31,7 @@ export interface SessionPlaces {
 }
 
 /** What a process leaves to the next, which serves the same mount. */
-export interface LeftSession {
-	/** Of the device. */
-	readonly fd: number;
-	readonly connection: number;
+export interface LeftSession extends Mount {
 	/** Requests of clients that wait for a lock, in base64. */
 	readonly waiting: readonly string[];
 	/** The process was killed: the number of the last request that it is known to have read, in decimal. */
@@ -42,13 +45,12 @@ const placesOfQueue = ({cells, bytes, ...sizes}: QueueBuffers): QueuePlaces => (
 });
 
 export const placesOfSession = (
-	{fd, connection}: Pick<SessionPlaces, 'fd' | 'connection'>,
+	mount: Mount,
 	control: SharedArrayBuffer,
 	queue: QueueBuffers,
 	parked: QueueBuffers,
 ): SessionPlaces => ({
-	fd,
-	connection,
+	...mount,
 	control: placeOf(control),
 	queue: placesOfQueue(queue),
 	parked: placesOfQueue(parked),
@@ -83,6 +85,7 @@ export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSe
 	return {
 		fd,
 		connection: places.connection,
+		requestLimits: places.requestLimits,
 		waiting: takeAll(queue),
 		killedAt: String(new Control(readTable(remains, places.control)).newest),
 	};
@@ -128,10 +131,11 @@ const numberOf = (request: string): bigint => Buffer.from(request, 'base64').rea
  * @returns the requests that this process has to take from `waiting`
  */
 export const recallRequests = (
-	{waiting, killedAt}: LeftSession,
+	{waiting, killedAt}: Pick<LeftSession, 'waiting' | 'killedAt'>,
 	send: (message: Buffer) => number,
 ): readonly string[] => {
-	if (killedAt === undefined || send(encodeResend()) >= 0) return killedAt === undefined ? waiting : [];
+	if (killedAt === undefined) return waiting;
+	if (send(encodeResend()) >= 0) return [];
 	const spared = new Set(waiting.map(numberOf));
 	const newest = BigInt(killedAt);
 	const first = newest > EARLIER * STEP ? newest - EARLIER * STEP : 0n;

@@ -91,7 +91,7 @@ const withDefaults = (options: SessionOptions): Settings => {
 		defaultPermissions: true,
 		locks: true,
 		readdirplus: true,
-		requestLimits: readRequestLimits(),
+		requestLimits: options.left?.requestLimits ?? readRequestLimits(),
 		onMessage: () => undefined,
 		onProblem: () => undefined,
 		...options,
@@ -203,7 +203,7 @@ class FuseSession implements Session {
 		);
 		const lockWaits = createLockWaitBuffers();
 		this.places = placesOfSession(
-			{fd, connection: connection.number},
+			{fd, connection: connection.number, requestLimits: settings.requestLimits},
 			controlBuffer,
 			queueBuffers,
 			lockWaits.parked,
@@ -314,7 +314,8 @@ class FuseSession implements Session {
 			this.goOn();
 			return undefined;
 		}
-		return {fd: this.#fd, connection: this.connection, waiting: takeAll(this.#parked)};
+		const {fd, connection, requestLimits} = this.places;
+		return {fd, connection, requestLimits, waiting: takeAll(this.#parked)};
 	}
 
 	goOn(left?: LeftSession): void {

@@ -17,7 +17,7 @@ const request = (number: bigint): string => {
 
 const recall = (hasResend: boolean) => {
 	const sent: Buffer[] = [];
-	const left = {fd: 3, connection: 1, waiting: [request(WAITS)], killedAt: '1000'};
+	const left = {waiting: [request(WAITS)], killedAt: '1000'};
 	const taken = recallRequests(left, message => {
 		sent.push(Buffer.from(message));
 		return hasResend ? message.length : -ERRNO.EINVAL;
@@ -49,5 +49,5 @@ test('after a reload only who waits for a lock is left', t => {
 		t.fail('sent');
 		return 0;
 	};
-	t.is(recallRequests({fd: 3, connection: 1, waiting}, never), waiting);
+	t.is(recallRequests({waiting}, never), waiting);
 });

@@ -47,7 +47,13 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	const release = Buffer.alloc(64);
 	release.writeInt32LE(given, 40);
 	new RequestQueue(queue).push(release, 64, OPCODE.RELEASE, 1, 0, 0);
-	const session = placesOfSession({fd: device, connection: 9}, createControlBuffer(2), queue, parked);
+	const requestLimits = {defaultS: 0, maxS: 20};
+	const session = placesOfSession(
+		{fd: device, connection: 9, requestLimits},
+		createControlBuffer(2),
+		queue,
+		parked,
+	);
 	const places = JSON.parse(JSON.stringify({session, tables: placesOfTables(state)})) as Parameters<
 		typeof overlayOfKilled
 	>[1];
@@ -80,7 +86,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	t.is(fstatSync(open!.fd).ino, fstatSync(file).ino);
 	t.like(without, {fh: lost, fd: -1, generation: 0}, 'it is opened anew when it is used');
 	t.is(fstatSync(overlay.session.fd).ino, fstatSync(device).ino);
-	t.like(overlay.session, {connection: 9, killedAt: '0'});
+	t.like(overlay.session, {connection: 9, requestLimits, killedAt: '0'});
 	t.deepEqual(overlay.session.waiting, [Buffer.alloc(48, 7).toString('base64')]);
 	for (const fd of [device, file]) closeSync(fd);
 	for (const fd of [open!.fd, overlay.session.fd]) close(fd);
