@@ -95,7 +95,7 @@ const daemonPage = (model: CommandModel): Page => ({
 					'`hekafsd` runs on every node. It mounts the config filesystem at `/etc/hekafs` and, on a config server, runs the brick. Writes are admitted only while it is certain that they reach the current server set; else they are refused with EROFS, and `/etc/hekafs/.hekafs/reason` says why and what to do.',
 				),
 				text(
-					'It prints a line that begins with `hekafsd: mounted` when the overlay is mounted. SIGTERM and SIGINT end it: overlay, private mount, brick and self-heal daemon go. After SIGKILL the next start takes over what was left.',
+					'It prints a line that begins with `hekafsd: mounted` when the overlay is mounted. SIGTERM and SIGINT end it: overlay, private mount, brick and self-heal daemon go. After SIGKILL or a crash, programs wait for the next `hekafsd`, and go on with what they have open. systemd starts it; with `--daemonize` it starts by itself. If none comes within 30 s, they get ENOTCONN.',
 				),
 			],
 		],
