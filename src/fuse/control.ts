@@ -1,6 +1,6 @@
 /** The state that a session's threads share: counters, and the table of requests in flight, one slot per worker. */
 import {steadyMs} from '../steady-clock.ts';
-import {isRelease, OPCODE_LIMIT} from './wire/abi.ts';
+import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended; the cell holds the index, 0 while it runs. */
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
@@ -34,6 +34,10 @@ const REQUESTS = 6;
 const LIFE = 7;
 const CLIENT = 8;
 const HANDLE = 9;
+const NODE = 10;
+/** The number of the last request that this worker has read, whether it runs it or not. */
+const READ_LOW = 11;
+const READ_HIGH = 12;
 const SLOT_CELLS = 16;
 
 /** A worker's life. */
@@ -43,6 +47,15 @@ const RETIRED = 2;
 const LEFT = 3;
 const LIVES = ['starting', 'serving', 'retired', 'left'] as const;
 export type WorkerLife = (typeof LIVES)[number];
+
+/** A file handle that a client gives back. */
+export interface Released {
+	readonly nodeid: number;
+	readonly fh: number;
+}
+/** The number of a request that hekafsd has made up. The kernel has none that high, and ignores the answer. */
+export const OWN_REQUEST = 1n << 62n;
+const NO_FILE: Released = {nodeid: 0, fh: -1};
 
 const CODE_MASK = 3;
 const IDLE = 0;
@@ -234,7 +247,7 @@ export class Control {
 	 * Records the request that this worker now runs.
 	 * @param sinceMs when it was read from the device, by `now`
 	 * @param client as in `InFlight`
-	 * @param fh the file handle; -1: it has none
+	 * @param file its node and its file handle
 	 */
 	begin(
 		slot: number,
@@ -243,7 +256,7 @@ export class Control {
 		opcode: number,
 		sinceMs: number,
 		client = 0,
-		fh = -1,
+		{nodeid, fh}: Released = NO_FILE,
 	): void {
 		const cells = this.#cells;
 		const at = this.#slot(slot);
@@ -253,6 +266,7 @@ export class Control {
 		cells[at + STARTED] = sinceMs;
 		cells[at + CLIENT] = client;
 		cells[at + HANDLE] = fh;
+		cells[at + NODE] = nodeid;
 		Atomics.store(cells, at + STATE, ((cells[at + STATE]! & ~CODE_MASK) + 4) | RUNNING);
 	}
 
@@ -286,30 +300,35 @@ export class Control {
 		return this.#cells[this.#slot(slot) + UNIQUE_HIGH]! < 0;
 	}
 
-	/** The handles that are being released now. */
-	get released(): readonly number[] {
+	/** The files that are being released now. */
+	get released(): readonly Released[] {
 		const cells = this.#cells;
-		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slot(slot)).flatMap(at => {
-			const isReleasing =
-				(cells[at + STATE]! & CODE_MASK) === RUNNING && isRelease(cells[at + REQUEST_OPCODE]!);
-			return isReleasing ? [cells[at + HANDLE]!] : [];
-		});
+		return this.#everySlot()
+			.filter(
+				at => (cells[at + STATE]! & CODE_MASK) !== IDLE && cells[at + REQUEST_OPCODE] === OPCODE.RELEASE,
+			)
+			.map(at => ({nodeid: cells[at + NODE]!, fh: cells[at + HANDLE]!}));
 	}
 
-	/** The highest number of a request that any worker has run. */
-	get newest(): bigint {
-		let newest = 0n;
-		for (let slot = 0; slot < this.maxWorkers; slot++) {
-			const at = this.#slot(slot);
-			const [low, high] = [this.#cells[at + UNIQUE_LOW]! >>> 0, this.#cells[at + UNIQUE_HIGH]! & 0x7fff_ffff];
-			const number = (BigInt(high) << 32n) | BigInt(low);
-			if (number > newest) newest = number;
-		}
-		return newest;
+	/** The numbers of the requests that each worker has last read, and last run. */
+	get lastRequests(): readonly bigint[] {
+		const numberAt = (low: number, high: number): bigint =>
+			(BigInt(this.#cells[high]! >>> 0) << 32n) | BigInt(this.#cells[low]! >>> 0);
+		return this.#everySlot()
+			.flatMap(at => [numberAt(at + READ_LOW, at + READ_HIGH), numberAt(at + UNIQUE_LOW, at + UNIQUE_HIGH)])
+			.filter(number => number !== 0n && number < OWN_REQUEST);
 	}
 
-	countRequest(slot: number): void {
-		this.#cells[this.#slot(slot) + REQUESTS]!++;
+	#everySlot(): readonly number[] {
+		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slot(slot));
+	}
+
+	/** Counts a request that this worker has read. */
+	countRequest(slot: number, uniqueLow: number, uniqueHigh: number): void {
+		const at = this.#slot(slot);
+		this.#cells[at + REQUESTS]!++;
+		this.#cells[at + READ_LOW] = uniqueLow;
+		this.#cells[at + READ_HIGH] = uniqueHigh;
 	}
 
 	/** Any thread: the unanswered request that runs in a slot. */

@@ -1,10 +1,10 @@
 /** A session whose process was killed: where to find what the next one needs, and the requests that were read and not answered. */
 import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {Control} from './control.ts';
+import {Control, OWN_REQUEST, type Released} from './control.ts';
 import {placesIn, type QueueBuffers, RequestQueue} from './queue.ts';
 import {type RequestLimits} from './request-limits.ts';
-import {IN_HEADER_SIZE, isRelease, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
+import {IN_HEADER_SIZE, OPCODE, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeResend} from './wire/notify.ts';
 import {encodeErrorReply} from './wire/reply.ts';
 
@@ -34,8 +34,16 @@ export interface SessionPlaces extends Mount {
 export interface LeftSession extends Mount {
 	/** Requests of clients that wait for a lock, in base64. */
 	readonly waiting: readonly string[];
-	/** The process was killed: the number of the last request that it is known to have read, in decimal. */
-	readonly killedAt?: string;
+	/** The process was killed. */
+	readonly killed?: Unanswered;
+}
+
+/** What is known of the requests that a killed process had read. Only kernels before 6.9 need it. */
+interface Unanswered {
+	/** As `Control.lastRequests`. */
+	readonly last: readonly bigint[];
+	/** The kernel has forgotten these handles: a lock through one would stay for ever, and staged content would be lost. */
+	readonly released: readonly Released[];
 }
 
 const placesOfQueue = ({cells, bytes, ...sizes}: QueueBuffers): QueuePlaces => ({
@@ -72,6 +80,28 @@ export const readLocked = (remains: Remains, place: MemoryPlace, bytes?: number)
 	return buffer;
 };
 
+/** In struct fuse_in_header; struct fuse_release_in follows it, and begins with the handle. */
+const AT = {opcode: 4, unique: 8, nodeid: 16, fh: IN_HEADER_SIZE};
+const RELEASE_BYTES = IN_HEADER_SIZE + 24;
+
+const queuedReleases = (remains: Remains, queue: QueuePlaces): readonly Released[] =>
+	placesIn(readTable(remains, queue.cells), queue, OPCODE.RELEASE).map(at => {
+		const request = Buffer.alloc(RELEASE_BYTES);
+		remains.read(queue.bytes.address + at, request);
+		return {nodeid: request.readInt32LE(AT.nodeid), fh: request.readInt32LE(AT.fh)};
+	});
+
+/** @returns a RELEASE as the kernel would send it, in base64 */
+const releaseOf = ({nodeid, fh}: Released): string => {
+	const request = Buffer.alloc(RELEASE_BYTES);
+	request.writeUInt32LE(RELEASE_BYTES);
+	request.writeUInt32LE(OPCODE.RELEASE, AT.opcode);
+	request.writeBigUInt64LE(OWN_REQUEST, AT.unique);
+	request.writeInt32LE(nodeid, AT.nodeid);
+	request.writeInt32LE(fh, AT.fh);
+	return request.toString('base64');
+};
+
 /** Takes the device over from a killed process. @returns undefined when that is not possible */
 export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSession | undefined => {
 	const fd = remains.descriptor(places.fd);
@@ -82,29 +112,17 @@ export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSe
 		cells: readLocked(remains, cells),
 		bytes: readTable(remains, bytes),
 	});
+	const control = new Control(readTable(remains, places.control));
 	return {
 		fd,
 		connection: places.connection,
 		requestLimits: places.requestLimits,
 		waiting: takeAll(queue),
-		killedAt: String(new Control(readTable(remains, places.control)).newest),
+		killed: {
+			last: control.lastRequests,
+			released: [...control.released, ...queuedReleases(remains, places.queue)],
+		},
 	};
-};
-
-/** struct fuse_release_in begins with the handle. */
-const HANDLE_AT = IN_HEADER_SIZE;
-
-/**
- * The file handles that clients had given back to the killed process, and that it may not have closed. The kernel has forgotten them; a lock
- * through one of them would stay for ever.
- */
-export const releasedOfKilled = (remains: Remains, {control, queue}: SessionPlaces): readonly number[] => {
-	const handle = Buffer.alloc(4);
-	const queued = placesIn(readTable(remains, queue.cells), queue, isRelease).map(at => {
-		remains.read(queue.bytes.address + at + HANDLE_AT, handle);
-		return handle.readInt32LE();
-	});
-	return [...new Control(readTable(remains, control)).released, ...queued];
 };
 
 /** Empties the queue. @returns its requests, in base64 */
@@ -122,29 +140,33 @@ const STEP = 2n;
 const LATER = 2048n;
 const EARLIER = 100_000n;
 
-const numberOf = (request: string): bigint => Buffer.from(request, 'base64').readBigUInt64LE(8);
+const numberOf = (request: string): bigint => Buffer.from(request, 'base64').readBigUInt64LE(AT.unique);
 
 /**
  * Sees to what a killed process had read and not answered. Since Linux 6.9 the kernel gives it out again. Before, nobody knows it all: whatever
- * could be under way ends with EIO, except who waits for a lock.
+ * could be under way ends with EIO, except who waits for a lock; files that were given back are released.
  * @param send writes to the device
- * @returns the requests that this process has to take from `waiting`
+ * @returns the requests that this process has to carry out although the kernel does not give them out
  */
 export const recallRequests = (
-	{waiting, killedAt}: Pick<LeftSession, 'waiting' | 'killedAt'>,
+	{waiting, killed}: Pick<LeftSession, 'waiting' | 'killed'>,
 	send: (message: Buffer) => number,
 ): readonly string[] => {
-	if (killedAt === undefined) return waiting;
+	if (killed === undefined) return waiting;
 	if (send(encodeResend()) >= 0) return [];
 	const spared = new Set(waiting.map(numberOf));
-	const newest = BigInt(killedAt);
-	const first = newest > EARLIER * STEP ? newest - EARLIER * STEP : 0n;
 	const message = Buffer.alloc(OUT_HEADER_SIZE);
-	for (let number = first + STEP; number <= newest + LATER * STEP; number += STEP) {
-		if (spared.has(number)) continue;
+	const fail = (number: bigint): void => {
+		if (spared.has(number)) return;
 		encodeErrorReply(message, Number(number & 0xffff_ffffn) | 0, Number(number >> 32n), -ERRNO.EIO);
 		// ENOENT: nobody waits for it.
 		send(message);
-	}
-	return waiting;
+	};
+	// A wait for a lock that was just being tried again may be of any age.
+	killed.last.forEach(fail);
+	// An INTERRUPT has the number of its request plus 1.
+	const newest = killed.last.reduce((most, number) => (number > most ? number : most), 0n) & ~1n;
+	const first = newest > EARLIER * STEP ? newest - EARLIER * STEP : 0n;
+	for (let number = first + STEP; number <= newest + LATER * STEP; number += STEP) fail(number);
+	return [...waiting, ...killed.released.map(releaseOf)];
 };

@@ -52,18 +52,18 @@ export const mustNotBeRefused = (opcode: number): boolean =>
 	opcode === OPCODE.BATCH_FORGET;
 
 /**
- * Where the requests of that kind lie in the bytes of a queue, for who can't use its methods.
+ * Where the requests of that kind lie in the bytes of a queue, for a process that has only its cells.
  * @param cells of `QueueBuffers`
  */
 export const placesIn = (
 	cells: SharedArrayBuffer,
 	{slots, slotSize}: Pick<QueueBuffers, 'slots' | 'slotSize'>,
-	isWanted: (opcode: number) => boolean,
+	opcode: number,
 ): readonly number[] => {
 	const words = new Int32Array(cells);
 	const order = words.subarray(HEADER_CELLS, HEADER_CELLS + words[COUNT]!);
 	return [...order]
-		.filter(slot => isWanted(words[HEADER_CELLS + 2 * slots + slot * META_CELLS + REQUEST_OPCODE]!))
+		.filter(slot => words[HEADER_CELLS + 2 * slots + slot * META_CELLS + REQUEST_OPCODE] === opcode)
 		.map(slot => slot * slotSize);
 };
 

@@ -123,8 +123,8 @@ class ServingThread {
 		const request = this.#request;
 		const control = this.#control;
 		const {slot} = this.#context;
-		control.countRequest(slot);
 		const failure = request.parse(length);
+		control.countRequest(slot, request.uniqueLow, request.uniqueHigh);
 		if (failure !== undefined) {
 			this.#refuseMessage(failure, length);
 			return;
@@ -240,9 +240,9 @@ class ServingThread {
 	 * @returns false when the request now waits for a lock
 	 */
 	#executeRecorded(sinceMs: number): boolean {
-		const {uniqueLow, uniqueHigh, opcode, fh} = this.#request;
+		const {uniqueLow, uniqueHigh, opcode} = this.#request;
 		const {pid} = this.#dispatcher.caller;
-		this.#control.begin(this.#context.slot, uniqueLow, uniqueHigh, opcode, sinceMs, pid, fh);
+		this.#control.begin(this.#context.slot, uniqueLow, uniqueHigh, opcode, sinceMs, pid, this.#request);
 		this.#turn.begin(opcode);
 		const began = performance.now();
 		let result = this.#runOperation();

@@ -115,6 +115,7 @@ export class Committing {
 			const staged = staging.of(fh);
 			if (staged?.dirty !== true) return 0;
 			if (staged.refused) return -ERRNO.EINVAL;
+			if (staged.skipInterrupted()) return -ERRNO.EIO;
 			const looked = this.#look(staged, nodeid, fh);
 			if (looked < 0 || (more && staged.onlyCut)) return looked;
 			const digest = staged.onlyCut ? this.#digest(fh) : undefined;
@@ -223,12 +224,15 @@ export class Committing {
 		for (const change of staged.changes()) {
 			const {kind, offset, data} = change;
 			const flags = kind === 'append' ? O.APPEND : 0;
-			const result =
-				kind === 'truncate'
-					? this.#cut(as, nodeid, fh, offset, kill)
-					: this.#write(as, nodeid, fh, {data, offset, flags, kill});
-			// If the answer to an append was lost, the file may have it, and a repetition would double it. The writer gets the error.
-			if (result === 0 || (kind === 'append' && isLost(result))) staged.done(change);
+			const result = staged.bringing(change, () => {
+				const brought =
+					kind === 'truncate'
+						? this.#cut(as, nodeid, fh, offset, kill)
+						: this.#write(as, nodeid, fh, {data, offset, flags, kill});
+				// If the answer to an append was lost, the file may have it, and a repetition would double it. The writer gets the error.
+				if (brought === 0 || (kind === 'append' && isLost(brought))) staged.done(change);
+				return brought;
+			});
 			if (result < 0) return result;
 		}
 		return 0;

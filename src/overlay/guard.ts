@@ -77,7 +77,7 @@ export class Guard {
 	isCompleting = false;
 	/** As in `GuardOptions`. */
 	readonly isAnswered: () => boolean;
-	/** As in `GuardOptions`. */
+	/** As in `GuardOptions`; not of staged changes, whose log says which were made. */
 	readonly isRepeated: () => boolean;
 
 	constructor({gate, root, waitMs, isAnswered, isRepeated, onCutOff}: GuardOptions) {
@@ -85,7 +85,7 @@ export class Guard {
 		this.#root = root;
 		this.waitMs = waitMs;
 		this.isAnswered = isAnswered ?? (() => false);
-		this.isRepeated = isRepeated ?? (() => false);
+		this.isRepeated = () => !this.isCompleting && isRepeated?.() === true;
 		this.#onCutOff = onCutOff ?? (() => undefined);
 	}
 

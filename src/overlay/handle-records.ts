@@ -22,7 +22,6 @@ import {
 	SLOT_BITS,
 	SLOT_MASK,
 	STATE,
-	STATE_FREE,
 	STATE_OPEN,
 	unparkHandle,
 	UNTOUCHED,
@@ -48,21 +47,6 @@ export interface HandleRecord extends Handle {
 	/** Of a `text`, in base64. */
 	readonly text: string | null;
 }
-
-/** Frees the handles with these numbers, and those for locks that came through them, in the table of a killed process. */
-export const release = (buffers: HandleBuffers, released: readonly number[]): void => {
-	const cells = new Int32Array(buffers.handles);
-	const texts = new Slab(buffers.texts);
-	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
-		const [state, block] = [cells[at + STATE], cells[at + BLOCK]!];
-		const isLock = cells[at + KIND] === HANDLE_KINDS.lock && block !== 0;
-		if (state !== STATE_OPEN) continue;
-		const via = isLock
-			? decodeLocks(Buffer.from(texts.view(block, cells[at + LENGTH]!))).via
-			: readHandle(cells, at).fh;
-		if (released.includes(via)) cells[at + STATE] = STATE_FREE;
-	}
-};
 
 /**
  * Replaces the descriptors in the table of a killed process.
@@ -136,11 +120,10 @@ export const fillHandles = (buffers: HandleBuffers, records: readonly HandleReco
 		}
 		cells[UNTOUCHED] = slot + 1;
 		const at = slot * WORDS;
-		// It counts on from here.
-		cells[at + SEQUENCE] = (record.fh >>> SLOT_BITS) - 1;
 		const bytes = bytesFor(record);
 		const block = bytes === undefined ? 0 : texts.store(bytes);
 		writeHandle(cells, at, {...record, owner: BigInt(record.owner)}, block, bytes?.length ?? 0);
+		cells[at + SEQUENCE] = record.fh >>> SLOT_BITS;
 		cells[at + FLOCK] = record.flock;
 		cells[at + SINCE] = record.since;
 		cells[at + LOCKED_BY] = record.lockedBy;

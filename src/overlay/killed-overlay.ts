@@ -1,17 +1,11 @@
 /** An overlay whose process was killed: its tables are read from the memory that an anchor has kept. (ADR-0081) */
-import {
-	readLocked,
-	readTable,
-	releasedOfKilled,
-	sessionOfKilled,
-	type SessionPlaces,
-} from '../fuse/killed-session.ts';
+import {readLocked, readTable, sessionOfKilled, type SessionPlaces} from '../fuse/killed-session.ts';
 import {GateReader} from '../membership/gate.ts';
 import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
 import {CommitRules} from './commit-rules.ts';
 import {CurrentRoot} from './current-root.ts';
 import {usedHandleBytes} from './handle-layout.ts';
-import {recordsOf, release, renumber} from './handle-records.ts';
+import {recordsOf, renumber} from './handle-records.ts';
 import {ROOT_NODE, usedNodeBytes} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
 import {type LeftOverlay, otherRecords} from './left-overlay.ts';
@@ -81,7 +75,6 @@ export const overlayOfKilled = (
 		handles: readUsed(remains, tables.handles, usedHandleBytes),
 		texts: readUsed(remains, tables.texts, usedSlabBytes),
 	};
-	release(handleBuffers, releasedOfKilled(remains, session));
 	renumber(handleBuffers, fd => remains.descriptor(fd));
 	const handles = recordsOf(handleBuffers);
 	const device = sessionOfKilled(remains, session);

@@ -2,7 +2,7 @@
 import {type Caller, type FilesystemOps} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {futimens} from '../posix/attributes.ts';
-import {close, copyFileRange, fallocate, lseek, O, pread, pwrite} from '../posix/files.ts';
+import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../posix/files.ts';
 import {STATX} from '../posix/statx.ts';
 import {type Context} from './context.ts';
 import {type Found, NOT_DONE, repeatable, UNKNOWN} from './guard.ts';
@@ -19,6 +19,10 @@ const MOVES_DATA = 0x08 | 0x20;
 const COPIED_MAX_BYTES = 4n << 20n;
 
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
+
+/** An append moves the position of the open file, which outlives this process: by it the next one tells whose bytes stand there. */
+const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint): number =>
+	append === 0 ? pwrite(fd, data, offset) : write(fd, data);
 
 /**
  * Writes through a descriptor of its own, with other flags than the handle's. Only the WRITE says whether it appends: fcntl(F_SETFL) can
@@ -46,6 +50,7 @@ const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
 
 /** More than others append between two looks at the length. */
 const APPENDED_MAX_BYTES = 1 << 20;
+const SEEK_CUR = 1;
 
 /**
  * Whether a killed process has appended the data to a file that had ended at `from`.
@@ -62,7 +67,7 @@ const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): bool
 		read = pread(own, tail.subarray(at), from + BigInt(at));
 	close(own);
 	if (at < length) return undefined;
-	if (tail.equals(data)) return true;
+	if (tail.equals(data) && lseek(fd, 0, SEEK_CUR) === size) return true;
 	const isPart = length < data.length && tail.equals(data.subarray(0, length));
 	return isPart || tail.includes(data) ? undefined : false;
 };
@@ -90,7 +95,7 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 				const beganMs = Date.now();
 				const written =
 					append === (opened & O.APPEND)
-						? pwrite(fd, data, offset)
+						? writeAsOpened(fd, append, data, offset)
 						: writeOtherwise(fd, bindings.backingFlags(append), data, offset);
 				// The backing is a FUSE filesystem that passes O_DIRECT on, and needs aligned buffers: append without O_DIRECT.
 				const result =
@@ -98,7 +103,7 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 				if (result >= 0 && kept.isAhead(nodeid)) stampAnew(fd, statx, beganMs);
 				return result;
 			});
-		// With O_APPEND on the backing's descriptor, pwrite ignores the offset and appends, so writers on different nodes don't overwrite
+		// With O_APPEND on the backing's descriptor, each write goes to the end, so writers on different nodes don't overwrite
 		// each other. A repeated append could write a line twice. The offset is the size that the kernel knew: if the file still has it,
 		// the append was not done.
 		const inspectAppend = (generation: number): Found<number> =>

@@ -3,6 +3,7 @@ import {type SetAttr} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, ftruncate, lseek, memoryFile, pread, pwrite} from '../posix/files.ts';
 import {
+	APPENDING,
 	ATIME_NSEC,
 	ATIME_SEC,
 	CLEAN,
@@ -228,6 +229,23 @@ export class StagedFile {
 		this.#cells[this.#at + LOG_DONE] = end;
 	}
 
+	/** Runs what makes a change to the file, and notes meanwhile that an append is under way. */
+	bringing({kind, end}: Change, bring: () => number): number {
+		this.#cells[this.#at + APPENDING] = kind === 'append' ? end : 0;
+		const result = bring();
+		this.#cells[this.#at + APPENDING] = 0;
+		return result;
+	}
+
+	/** Gives up an append that was under way when hekafsd was killed: the file may have it. @returns whether there was one */
+	skipInterrupted(): boolean {
+		const end = this.#word(APPENDING);
+		if (end === 0) return false;
+		this.#cells[this.#at + LOG_DONE] = end;
+		this.#cells[this.#at + APPENDING] = 0;
+		return true;
+	}
+
 	/** Times that a user set after the last write: they must be set again after the changes. */
 	get times(): Pick<SetAttr, 'atime' | 'mtime'> {
 		const time = (flag: number, sec: number, nsec: number): Time | undefined =>
@@ -283,6 +301,7 @@ export class StagedFile {
 		}
 		this.#cells[this.#at + LOG_SIZE] = 0;
 		this.#cells[this.#at + LOG_DONE] = 0;
+		this.#cells[this.#at + APPENDING] = 0;
 	}
 
 	#word(word: number): number {
@@ -335,5 +354,6 @@ export class StagedFile {
 		ftruncate(this.#word(LOG) - 1, 0);
 		this.#cells[this.#at + LOG_SIZE] = 0;
 		this.#cells[this.#at + LOG_DONE] = 0;
+		this.#cells[this.#at + APPENDING] = 0;
 	}
 }

@@ -25,6 +25,8 @@ export const REFUSED = 11;
 export const UID = 12;
 export const GID = 13;
 export const PID = 14;
+/** While an append goes to the file: where its entry ends in the log. */
+export const APPENDING = 15;
 /** Times that a user set after the last write: nanoseconds, and at ATIME_SEC and MTIME_SEC 64 bits of seconds. */
 export const ATIME_NSEC = 16;
 export const MTIME_NSEC = 17;

@@ -33,7 +33,7 @@ const KEEP_SIZE = 1;
 const isPast = (result: unknown): boolean => typeof result === 'number' && result < 0;
 
 const opening = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
-	const {staging, committing} = parts;
+	const {staging, committing, guard} = parts;
 
 	/** @param empty its content is to be nothing. @returns 0 or a negative errno */
 	const arm = (
@@ -67,12 +67,15 @@ const opening = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesystem
 			// Whether this open made the file is only told by O_EXCL.
 			const own = flags & ~O.TRUNC;
 			const made = ops.create(caller, parent, name, own | O.EXCL, mode, umask);
-			const found = made === -ERRNO.EEXIST && (flags & O.EXCL) === 0;
+			// The file is there, and a hekafsd that was killed may have made it.
+			const isUnknown = made === -ERRNO.EIO && guard.isRepeated();
+			const found = (made === -ERRNO.EEXIST || isUnknown) && (flags & O.EXCL) === 0;
 			const result = found ? ops.create(caller, parent, name, own, mode, umask) : made;
 			if (typeof result === 'number') return result;
 			const {fh} = result.open;
-			const empty = !found || (flags & O.TRUNC) !== 0;
-			const armed = arm(caller, result.entry.nodeid, fh, {created: !found, empty});
+			const created = !found || (isUnknown && result.entry.statx.readBigUInt64LE(STATX.size) === 0n);
+			const empty = created || (flags & O.TRUNC) !== 0;
+			const armed = arm(caller, result.entry.nodeid, fh, {created, empty});
 			if (armed === 0) return {entry: result.entry, open: {fh, openFlags: FOPEN.DIRECT_IO}};
 			staging.disarm(fh);
 			ops.undo({nodeid: result.entry.nodeid, fh});

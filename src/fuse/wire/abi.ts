@@ -57,11 +57,6 @@ export const OPCODE = {
 	COPY_FILE_RANGE_64: 53,
 } as const;
 export type OpcodeName = keyof typeof OPCODE;
-
-/** Whether the request gives a file handle back. */
-export const isRelease = (opcode: number): boolean =>
-	opcode === OPCODE.RELEASE || opcode === OPCODE.RELEASEDIR;
-
 /** Opcodes are below this; tables indexed by opcode have this many rows. */
 export const OPCODE_LIMIT = 64;
 

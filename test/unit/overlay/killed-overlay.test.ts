@@ -8,6 +8,8 @@ import {placesOfSession} from '../../../src/fuse/killed-session.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
+import {SLOT_BITS} from '../../../src/overlay/handle-layout.ts';
+import {fillHandles, recordsOf} from '../../../src/overlay/handle-records.ts';
 import {S_IFDIR, S_IFREG, type Identity} from '../../../src/overlay/identity.ts';
 import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
 import {overlayOfKilled, placesOfTables} from '../../../src/overlay/killed-overlay.ts';
@@ -45,6 +47,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	const queue = createQueueBuffers(4, 0, 64);
 	const given = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 0});
 	const release = Buffer.alloc(64);
+	release.writeInt32LE(nodeid, 16);
 	release.writeInt32LE(given, 40);
 	new RequestQueue(queue).push(release, 64, OPCODE.RELEASE, 1, 0, 0);
 	const requestLimits = {defaultS: 0, maxS: 20};
@@ -79,15 +82,32 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 			[torn, null],
 		],
 	);
-	t.is(overlay.handles.length, 2, 'one was given back');
-	const [open, without] = overlay.handles;
+	const [open, without, toRelease] = overlay.handles;
+	t.is(toRelease!.fh, given, 'its RELEASE may have staged content to write');
 	t.like(open, {fh, nodeid, generation: 3, flock: LOCK.EX});
 	t.not(open!.fd, file);
 	t.is(fstatSync(open!.fd).ino, fstatSync(file).ino);
 	t.like(without, {fh: lost, fd: -1, generation: 0}, 'it is opened anew when it is used');
 	t.is(fstatSync(overlay.session.fd).ino, fstatSync(device).ino);
-	t.like(overlay.session, {connection: 9, requestLimits, killedAt: '0'});
+	t.like(overlay.session, {
+		connection: 9,
+		requestLimits,
+		killed: {last: [], released: [{nodeid, fh: given}]},
+	});
 	t.deepEqual(overlay.session.waiting, [Buffer.alloc(48, 7).toString('base64')]);
 	for (const fd of [device, file]) closeSync(fd);
-	for (const fd of [open!.fd, overlay.session.fd]) close(fd);
+	for (const fd of [open!.fd, toRelease!.fd, overlay.session.fd]) close(fd);
+});
+
+test('a handle keeps its number, whichever that is', t => {
+	const state = createSharedState(createGateBuffer(), 64);
+	const file = {kind: 'file', nodeid: 5, fd: -1, generation: 1, flags: 0} as const;
+	openTables(state).handles.open(file);
+	const [record] = recordsOf(state)!;
+	for (const sequence of [0, 1, 2]) {
+		const next = createSharedState(createGateBuffer(), 64);
+		const fh = (sequence << SLOT_BITS) | 1;
+		fillHandles(next, [{...record!, fh}]);
+		t.is(openTables(next).handles.pin(fh)?.fh, fh);
+	}
 });

@@ -128,6 +128,8 @@ test('a line is appended once, also when others have appended since', t => {
 	t.is(append('three\nfour\n', 14n), -ERRNO.EIO, 'a part stands there');
 	t.is(read('log'), 'one\ntwo\nother\nthree\n');
 	t.is(append('four\n', 100n), -ERRNO.EIO, 'somebody has cut the file');
+	fs.appendFileSync(join(directory, 'log'), 'same\n');
+	t.is(append('same\n', 20n), -ERRNO.EIO, 'the bytes are there, but not through this descriptor');
 });
 
 test('what can not be looked into is not repeated', t => {

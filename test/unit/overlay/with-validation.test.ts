@@ -20,6 +20,7 @@ import {InodeTable} from '../../../src/overlay/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/slab.ts';
 import {type FoundFile, type Sources} from '../../../src/overlay/sources.ts';
 import {CONTENT_MAX_BYTES} from '../../../src/overlay/staged-file.ts';
+import {fillStaging, type StagedRecord, stagedRecordsOf} from '../../../src/overlay/staging-records.ts';
 import {createStagingCells, StagingTable} from '../../../src/overlay/staging-table.ts';
 import {withValidation} from '../../../src/overlay/with-validation.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
@@ -48,6 +49,11 @@ class OneName {
 	below: readonly FoundFile[] = [];
 	/** What the next write returns although it is done. */
 	lostAnswer = 0;
+	/** Whether a hekafsd that was killed had the same request. */
+	isRepeated = false;
+	/** Called when a write is done, and not answered yet. */
+	onWritten = (): void => undefined;
+	readonly stagingCells = createStagingCells();
 	accepts = (text: string): boolean => text !== '' && !text.includes('bad');
 	readonly ops: FilesystemOps;
 	readonly backing: Partial<FilesystemOps>;
@@ -64,7 +70,7 @@ class OneName {
 		const {ops} = recordingOps(this.backing);
 		const rules = new CommitRules(createRulesBuffer());
 		rules.publish(['*.json']);
-		const staging = new StagingTable(createStagingCells());
+		const staging = new StagingTable(this.stagingCells);
 		const writers = new HandleWriters(handles);
 		const asking = new Asking(
 			message => this.#answer(message),
@@ -79,6 +85,7 @@ class OneName {
 		const guard = {
 			memoryOnly: false,
 			refusing: false,
+			isRepeated: () => this.isRepeated,
 			mutate: (run: () => unknown) => run(),
 		} as unknown as Guard;
 		const committing = new Committing({ops, staging, rules, sources, asking, inodes, writers, guard});
@@ -154,7 +161,8 @@ class OneName {
 			lookup: () => (this.content === undefined ? -ERRNO.ENOENT : entry()),
 			forget: (nodeid, count) => void this.#inodes.forget(nodeid, count),
 			create: (_caller, _parent, _name, flags) => {
-				if (this.content !== undefined && (flags & O.EXCL) !== 0) return -ERRNO.EEXIST;
+				if (this.content !== undefined && (flags & O.EXCL) !== 0)
+					return this.isRepeated ? -ERRNO.EIO : -ERRNO.EEXIST;
 				if (this.content === undefined) {
 					this.#made++;
 					put(Buffer.alloc(0));
@@ -182,6 +190,7 @@ class OneName {
 				const old = this.content!;
 				const at = (flags & O.APPEND) === 0 ? Number(offset) : old.length;
 				put(Buffer.concat([old.subarray(0, at), data, old.subarray(at + data.length)]));
+				this.onWritten();
 				const answered = this.lostAnswer || data.length;
 				this.lostAnswer = 0;
 				return answered;
@@ -255,6 +264,36 @@ test('a line whose answer was lost is not appended again', t => {
 		files.release(second);
 		t.is(files.text, 'one\ntwo\nthree\n');
 	}
+});
+
+test('nor is one that was being appended when hekafsd was killed', t => {
+	const files = new OneName();
+	const first = opened(files.make('one\n'));
+	files.close(first);
+	files.release(first);
+	const second = opened(files.open(first.nodeid, O.APPEND));
+	files.write(second, 'two\n', O.APPEND);
+	let left: readonly StagedRecord[] = [];
+	files.onWritten = () => {
+		left = stagedRecordsOf(files.stagingCells, [second]);
+		throw new Error('killed');
+	};
+	t.throws(() => files.close(second), {message: 'killed'});
+	files.onWritten = () => undefined;
+	fillStaging(files.stagingCells, left);
+	t.is(files.close(second), -ERRNO.EIO);
+	files.release(second);
+	t.is(files.text, 'one\ntwo\n');
+});
+
+test('a file that a killed hekafsd has made is opened, and removed with refused content', t => {
+	const files = new OneName();
+	files.backing.create!(caller, ROOT_NODE, NAME, O.RDONLY, 0o644, 0);
+	files.isRepeated = true;
+	const file = opened(files.make('bad'));
+	t.is(files.close(file), -ERRNO.EINVAL);
+	files.release(file);
+	t.is(files.content, undefined);
 });
 
 test('a file is emptied by who opened it for that and wrote nothing, unless others have saved it meanwhile', t => {
