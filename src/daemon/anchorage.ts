@@ -53,6 +53,8 @@ interface Note {
 	readonly hekafsd: ProcessIdentity;
 	readonly anchor: ProcessIdentity;
 	readonly places: OverlayPlaces;
+	/** Of the private mount that this hekafsd has taken over; 0: none. Its handles have that number before its tables name a mount. */
+	readonly generation: number;
 	readonly locks: InstanceLocks;
 	/** How many hekafsds in a row, up to this one, have taken over and have not settled. */
 	readonly attempts: number;
@@ -80,13 +82,13 @@ const processesOf = ({hekafsd, anchor, guard}: Note): readonly ProcessIdentity[]
 const digest = (): string => createHash('sha256').update(readFileSync(OVERLAY_PROGRAM)).digest('hex');
 
 /** @returns why it can't be taken over, in words */
-const readKilled = ({program, places}: Note, remains: Remains): Left | string => {
+const readKilled = ({program, places, generation}: Note, remains: Remains): Left | string => {
 	if (program !== digest()) return OTHER_VERSION;
 	const killed = overlayOfKilled(remains, places);
 	if (typeof killed === 'string') return killed;
-	const {overlay, generation, aliveMsAgo, patterns} = killed;
+	const {overlay, aliveMsAgo, patterns} = killed;
 	return {
-		generation: generation as Generation,
+		generation: Math.max(generation, killed.generation) as Generation,
 		wasKilled: true,
 		overlay,
 		atMs: Date.now() - aliveMsAgo,
@@ -202,7 +204,10 @@ export class Anchorage {
 		} catch (error) {
 			left = error instanceof Error ? error.message : String(error);
 		}
-		if (typeof left === 'string') return void this.#o.log(notTakenOver(left));
+		if (typeof left === 'string') {
+			this.#o.log(notTakenOver(left));
+			return undefined;
+		}
 		this.#o.log(`taking over from the hekafsd that ${left.wasKilled ? 'was killed' : 'has made room'}`);
 		return left;
 	}
@@ -215,9 +220,10 @@ export class Anchorage {
 
 	/**
 	 * From now on the next hekafsd can take over if this one is killed. To be called before requests are served that another one has left.
+	 * @param generation as in `Note`
 	 * @returns settles when nothing of the former one is left, such as its sockets
 	 */
-	async begin(places: OverlayPlaces): Promise<void> {
+	async begin(places: OverlayPlaces, generation: number): Promise<void> {
 		const {settings, launcher, next, log} = this.#o;
 		const program = digest();
 		// An anchor has the name and the arguments of the process that makes it.
@@ -232,20 +238,25 @@ export class Anchorage {
 				program,
 				...processes,
 				places,
+				generation,
 				locks: instanceLocks(),
 				attempts: this.#attempts,
 			};
 			this.#note = note;
 			launcher.guard({...processes, connection: places.session.connection, next});
 			process.on('uncaughtException', this.#crash);
-			this.#settling = setTimeout(() => {
-				this.#attempts = 0;
-				this.#write({attempts: 0});
-			}, SETTLED_AFTER_MS).unref();
 			if (this.#write({})) exemptFromOomKiller();
 		}
 		// Before anything is served: its memory would be outdated.
 		await this.#endFormer();
+	}
+
+	/** To be called when this hekafsd serves. If it lives on for a moment, the next crash counts as the first. */
+	settle(): void {
+		this.#settling = setTimeout(() => {
+			this.#attempts = 0;
+			this.#write({attempts: 0});
+		}, SETTLED_AFTER_MS).unref();
 	}
 
 	/** Notes what the next hekafsd takes over in place of this one's memory. @returns false when there is no anchor, or no room for that */
@@ -265,7 +276,7 @@ export class Anchorage {
 		const note = this.#note;
 		if (note === undefined || isRunning(note.anchor)) return;
 		this.#endOwn();
-		void this.begin(note.places);
+		void this.begin(note.places, note.generation);
 	}
 
 	/** @returns false when that is not possible; then there is no anchor any more, since nobody could find it */

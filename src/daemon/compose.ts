@@ -394,7 +394,7 @@ const underWay = (): HekafsError =>
 export const compose = async (
 	config: DaemonConfig,
 	renewal: Renewing,
-	onMounted: (places: OverlayPlaces) => Promise<void>,
+	onMounted: (places: OverlayPlaces, generation: number) => Promise<void>,
 	left?: Left,
 ): Promise<Daemon> => {
 	await using stack = new Cleanup();
@@ -462,7 +462,7 @@ export const compose = async (
 	}
 	stack.add(async () => overlay.unmount());
 	stack.add(async () => parts.echo.stop());
-	const free = onMounted(overlay.places);
+	const free = onMounted(overlay.places, left?.generation ?? 0);
 	await begin(config, parts, overlay, left);
 	const listening = free.then(listenAgain);
 	if (left !== undefined) await parts.plugins.load();

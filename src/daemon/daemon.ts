@@ -12,7 +12,6 @@ import {findMount} from '../gluster/mount-point.ts';
 import {readTls} from '../gluster/tls.ts';
 import {HookMemory, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
-import {type OverlayPlaces} from '../overlay/killed-overlay.ts';
 import {exitAtOnce} from '../posix/exec.ts';
 import {leaveProgramPages, trimMalloc} from '../posix/process-memory.ts';
 import {sendDatagram} from '../posix/sockets.ts';
@@ -233,8 +232,9 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	const manager = serviceManager(process.env, problem => process.stderr.write(`hekafsd: ${problem}\n`));
 	// The last one was sent by the hekafsd before.
 	if (renewed !== undefined) manager.alive();
-	const onMounted = async (places: OverlayPlaces): Promise<void> => anchorage.begin(places);
+	const onMounted = anchorage.begin.bind(anchorage);
 	let daemon = await compose(config, renewal, onMounted, left);
+	anchorage.settle();
 	const text = `hekafsd: mounted ${config.mountpoint} (process ${process.pid}, status: hfs_config --run ${config.run} status)\n`;
 	process.stdout.write(text);
 	tellParent({kind: 'mounted', text});

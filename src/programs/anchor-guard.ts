@@ -4,7 +4,7 @@
  */
 import {spawn} from 'node:child_process';
 import {writeFileSync} from 'node:fs';
-import {isRunning, readOrNothing} from '../posix/process-status.ts';
+import {hasEnded, isRunning, readOrNothing} from '../posix/process-status.ts';
 import {type Guarded} from './launch-protocol.ts';
 
 /** The anchor keeps hekafsd's end of the channel open, so no event tells of its death. */
@@ -34,6 +34,7 @@ const abort = (connection: number): void => {
 export const guard = ({hekafsd, anchor, connection, next}: Guarded, onKilled: () => void): (() => void) => {
 	let killedAtMs: number | undefined;
 	let isStarting = false;
+	let isGivenUp = false;
 	const startNext = ([program, ...args]: readonly string[]): void => {
 		isStarting = true;
 		say(`process ${hekafsd.pid} was killed; starting the next one`);
@@ -43,18 +44,23 @@ export const guard = ({hekafsd, anchor, connection, next}: Guarded, onKilled: ()
 		child.unref();
 	};
 	const look = (): void => {
-		if (!isRunning(anchor)) return end();
-		if (isRunning(hekafsd)) return;
+		// The next hekafsd has taken over, or this one stops.
+		const isOver = !isGivenUp && !isRunning(anchor);
+		if (isOver) end();
+		if (isOver || isRunning(hekafsd)) return;
 		if (killedAtMs === undefined) onKilled();
 		killedAtMs ??= performance.now();
-		if (performance.now() - killedAtMs >= GIVE_UP_MS) {
+		if (!isGivenUp && performance.now() - killedAtMs >= GIVE_UP_MS) {
 			say(`no hekafsd has taken over within ${GIVE_UP_MS / 1000} s; the mount is given up`);
+			isGivenUp = true;
 			abort(connection);
 			process.kill(anchor.pid, 'SIGKILL');
-			return end();
+			return;
 		}
-		// This process gets another parent when the last thread of hekafsd has ended. Before that nobody can take over.
-		if (next !== undefined && !isStarting && process.ppid !== hekafsd.pid) startNext(next);
+		// A thread of hekafsd may hang in a mount. Nobody can start before that has ended.
+		if (!hasEnded(hekafsd)) return;
+		if (next !== undefined && !isStarting) startNext(next);
+		if (isGivenUp) end();
 	};
 	const timer = setInterval(look, LOOK_MS);
 	const end = (): void => clearInterval(timer);
