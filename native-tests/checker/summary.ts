@@ -15,7 +15,7 @@ export const summaryOf = ({histories, faults, changes, settledMs, wrong}: Checke
 	const operations = [...histories.values()].flat();
 	const done = operations.filter(({result}) => result === 'done').length;
 	const failed = operations.filter(({result, errno}) => result !== 'done' && errno !== 'none');
-	const errnos = countBy(failed.map(({errno}) => errno));
+	const errnos = countBy(failed.map(({errno, action}) => `${errno} (${action})`));
 	return [
 		`${operations.length} operations on ${histories.size} nodes, ${done} done; errors: ${counted(errnos) || 'none'}`,
 		`${counted(faults) || 'no fault'}; the server set changed ${changes} times; healthy ${(settledMs / 1000).toFixed(1)} s after the last fault; ${wrong.length} violations`,
