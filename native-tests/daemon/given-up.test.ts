@@ -1,9 +1,8 @@
 /** Where the next hekafsd can't take over, or none comes, the mount ends: nobody waits for ever. (ADR-0081) */
-import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import type {ExecutionContext} from 'ava';
 import {LocalDaemon, type Running} from '../support/local-daemon.ts';
-import {copyBuild, makeIncompatible} from '../support/other-build.ts';
+import {copyBuild, makeIncompatible, prepend} from '../support/other-build.ts';
 import {type Program, startPython} from '../support/python.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -81,7 +80,7 @@ nativeTest(NEEDS, 'when three in a row die of the takeover, the fourth mounts an
 	await using daemon = new LocalDaemon();
 	const dying = copyBuild(daemon.directory);
 	const dies = 'process.stdout.write = () => process.kill(process.pid, "SIGKILL");';
-	writeFileSync(dying, readFileSync(dying, 'utf8').replace('\n', `\n${dies}\n`));
+	prepend(dying, dies);
 	const running = await daemon.start();
 	const writer = await startWriter(t, daemon);
 	await kill(running);
@@ -102,8 +101,9 @@ nativeTest(NEEDS, 'when none comes, also in the midst of a reload, the mount end
 	const writers = [await startWriter(t, killed), await startWriter(t, reloaded)];
 	await kill(running);
 	const dies = 'if (process.env.HEKAFS_LEFT) process.kill(process.pid, "SIGKILL");';
-	writeFileSync(program, readFileSync(program, 'utf8').replace('\n', `\n${dies}\n`));
-	await reloaded.hfs('reload');
+	prepend(program, dies);
+	const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
+	t.is(status.exitCode, 5, status.stderr);
 	for (const writer of writers) await isReleased(t, writer);
 	await waitFor(() => running.output().includes('the mount is given up'), {what: 'the log says so'});
 	await killed.start();

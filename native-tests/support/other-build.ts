@@ -21,3 +21,10 @@ export const makeIncompatible = (program: string): void => {
 		writeFileSync(path.join(bin, name), name === 'serving-thread.js' ? `${text}\n// another\n` : changed);
 	}
 };
+
+/** Has a copy run some JavaScript before all else. */
+export const prepend = (program: string, code: string): void =>
+	writeFileSync(
+		program,
+		readFileSync(program, 'utf8').replace('\n', () => `\n${code}\n`),
+	);

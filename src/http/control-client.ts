@@ -5,6 +5,7 @@ import {StringDecoder} from 'node:string_decoder';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type Answer, exchange} from '../http-exchange.ts';
+import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
 import {errorFromBody, printable} from './answers.ts';
 import {type ControlResult, leftIn} from './control.ts';
 
@@ -156,6 +157,22 @@ const connectError = (error: unknown, socketPath: string): HekafsError => {
 	}
 };
 
+/** The socket of a hekafsd that was killed takes connections as long as its anchor lives. (ADR-0081) */
+const silenceError = (socketPath: string, silenceMs: number): HekafsError => {
+	const pid = Number(readOrNothing(path.join(path.dirname(socketPath), 'hekafsd.pid')));
+	return pid > 0 && startTicksOf(pid) === undefined
+		? new HekafsError(
+				'HEKAFS_NOT_RUNNING',
+				`hekafsd (process ${pid}) was killed, and no other one has taken over`,
+				{
+					remedy: 'Start it (`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit).',
+				},
+			)
+		: new HekafsError('HEKAFS_TIMEOUT', `hekafsd did not answer within ${silenceMs / 1000} s`, {
+				remedy: 'Look into its log; the state can be read at .hekafs/reason below the mount point.',
+			});
+};
+
 /** Runs `work` with a signal that fires when `alive` was not called for `silenceMs`, or when the caller's signal does. */
 const withWatch = async <T>(
 	{socketPath, signal, silenceMs = SILENCE_MS}: ControlClientOptions,
@@ -170,11 +187,7 @@ const withWatch = async <T>(
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
 		signal?.throwIfAborted();
-		if (silent.signal.aborted)
-			throw new HekafsError('HEKAFS_TIMEOUT', `hekafsd did not answer within ${silenceMs / 1000} s`, {
-				remedy: 'Look into its log; the state can be read at .hekafs/reason below the mount point.',
-			});
-		throw connectError(error, socketPath);
+		throw silent.signal.aborted ? silenceError(socketPath, silenceMs) : connectError(error, socketPath);
 	} finally {
 		clearTimeout(timer);
 	}
