@@ -5,6 +5,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import type {ExecutionContext} from 'ava';
 import {hasEnded, identityOf} from '../../src/posix/process-status.ts';
 import {LocalDaemon, type Running} from '../support/local-daemon.ts';
+import {copyBuild, prepend} from '../support/other-build.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
 import {hekafsdPath, locksPath, userPath} from '../support/programs.ts';
 import {type Program, startPython, WHILE_KILLED} from '../support/python.ts';
@@ -159,6 +160,33 @@ nativeTest(
 		t.true(readFileSync(note, 'utf8').includes(limits));
 	},
 );
+
+/** Kills hekafsd just before or after it names its own anchor, while the former one is there, too. */
+const DIES_BETWEEN_ANCHORS = `import fs from 'node:fs'; import {syncBuiltinESMExports} from 'node:module';
+const {renameSync: rename} = fs;
+fs.renameSync = (from, to) => {
+	if (!to.endsWith('anchor.json')) return rename(from, to);
+	if (process.env.DIES === 'after') rename(from, to);
+	process.kill(process.pid, 'SIGKILL');
+};
+syncBuiltinESMExports();`;
+
+nativeTest(['root', 'fuse'], 'kill -9 while there are two anchors: one goes, the mount stays', async t => {
+	const moments = ['before', 'after'];
+	await everythingGoesOn(t, {times: moments.length, env: WHILE_KILLED}, async (daemon, running) => {
+		const moment = moments.shift()!;
+		const program = copyBuild(path.join(daemon.directory, moment));
+		prepend(program, DIES_BETWEEN_ANCHORS);
+		await untilSettled(daemon);
+		running.child.kill('SIGKILL');
+		await running.ended;
+		const dying = daemon.spawn({}, {program, env: {DIES: moment}});
+		t.is((await dying.ended).signal, 'SIGKILL', dying.output());
+		const next = await daemon.start();
+		t.is((await daemon.hfs('status')).exitCode, 0, next.output());
+		return next;
+	});
+});
 
 const MOMENTS = 6;
 const MOMENT_MS = 130;

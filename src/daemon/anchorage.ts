@@ -37,6 +37,7 @@ const SETTLED_AFTER_MS = 2000;
 const ATTEMPTS_MAX = 3;
 /** The anchor closes descriptors of the private mount when it ends, which may take long while a server is away. */
 const END_LIMIT_MS = 2000;
+const LOCK_LIMIT_MS = 20_000;
 const POLL_MS = 5;
 
 /** `anchor.json`. Later versions must keep `hekafsd`, `anchor` and `places.session.connection`: by them any version ends the mount. */
@@ -77,6 +78,17 @@ const readNote = (file: string): Note | undefined => {
 
 const processesOf = ({hekafsd, anchor, guard}: Note): readonly ProcessIdentity[] =>
 	hekafsd.pid === process.pid && guard !== undefined ? [anchor, guard] : [anchor];
+
+/** Takes the flock of the note. The anchor of a hekafsd that was killed while it took over has it until its guard has looked. @returns whether it is had */
+const takeLock = async (note: number): Promise<boolean> => {
+	for (
+		const endMs = performance.now() + LOCK_LIMIT_MS;
+		flock(note, LOCK.EX | LOCK.NB) < 0;
+		await delay(POLL_MS)
+	)
+		if (performance.now() > endMs) return false;
+	return true;
+};
 
 /** The names of shared modules in it are digests of their content (scripts/bundle.sh). */
 const digest = (): string => createHash('sha256').update(readFileSync(OVERLAY_PROGRAM)).digest('hex');
@@ -172,7 +184,7 @@ export class Anchorage {
 		if (!isOwn && !hasEnded(note.hekafsd)) return undefined;
 		const lock = (this.#lock = openSync(file, 'r+'));
 		// Another one is just taking over, or has: the locks of the directories say who.
-		if (flock(lock, LOCK.EX | LOCK.NB) < 0 || readNote(file)?.anchor.pid !== note.anchor.pid) {
+		if (!(await takeLock(lock)) || readNote(file)?.anchor.pid !== note.anchor.pid) {
 			this.#unlock();
 			return undefined;
 		}
@@ -243,7 +255,7 @@ export class Anchorage {
 				attempts: this.#attempts,
 			};
 			this.#note = note;
-			launcher.guard({...processes, connection: places.session.connection, next});
+			launcher.guard({...processes, note: noteIn(this.#o.run), connection: places.session.connection, next});
 			process.on('uncaughtException', this.#crash);
 			if (this.#write({})) exemptFromOomKiller();
 		}

@@ -26,12 +26,26 @@ const abort = (connection: number): void => {
 	}
 };
 
+const isNamedIn = (note: string, pid: number): boolean =>
+	readOrNothing(note).includes(`"anchor":{"pid":${pid},`);
+
+const kill = (pid: number): void => {
+	try {
+		process.kill(pid, 'SIGKILL');
+	} catch {
+		// The next hekafsd was quicker.
+	}
+};
+
 /**
  * Looks after an anchor until it has ended, and keeps this process running for so long.
  * @param onKilled called once, when hekafsd is found dead
  * @returns ends that
  */
-export const guard = ({hekafsd, anchor, connection, next}: Guarded, onKilled: () => void): (() => void) => {
+export const guard = (
+	{hekafsd, anchor, note, connection, next}: Guarded,
+	onKilled: () => void,
+): (() => void) => {
 	let killedAtMs: number | undefined;
 	let isStarting = false;
 	let isGivenUp = false;
@@ -50,11 +64,16 @@ export const guard = ({hekafsd, anchor, connection, next}: Guarded, onKilled: ()
 		if (isOver || isRunning(hekafsd)) return;
 		if (killedAtMs === undefined) onKilled();
 		killedAtMs ??= performance.now();
+		// A hekafsd that is killed while it takes over leaves two anchors. The other one keeps the mount; this one would keep ports and locks.
+		if (!isGivenUp && !isNamedIn(note, anchor.pid)) {
+			kill(anchor.pid);
+			return;
+		}
 		if (!isGivenUp && performance.now() - killedAtMs >= GIVE_UP_MS) {
 			say(`no hekafsd has taken over within ${GIVE_UP_MS / 1000} s; the mount is given up`);
 			isGivenUp = true;
 			abort(connection);
-			process.kill(anchor.pid, 'SIGKILL');
+			kill(anchor.pid);
 			return;
 		}
 		// A thread of hekafsd may hang in a mount. Nobody can start before that has ended.

@@ -8,6 +8,8 @@ import {type ConfinedEnd, type ConfinedOptions} from './confined.ts';
 export interface Guarded {
 	readonly hekafsd: ProcessIdentity;
 	readonly anchor: ProcessIdentity;
+	/** The file in which the next hekafsd finds the anchor: JSON with `anchor.pid`. */
+	readonly note: string;
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;
 	/** The command line of the next hekafsd; undefined: whoever has started this one starts the next, too. */
