@@ -153,6 +153,8 @@ nativeTest(NEEDS, 'fourteen faults, planted in four waves', async t => {
 	h3.stop(h3.processes('glusterd').find(({argv}) => argv[0]!.endsWith('glusterd'))!.pid);
 	cluster.daemon(h3).signal('SIGKILL');
 	await cluster.daemon(h3).exited;
+	// Its anchor would keep the port open for half a minute.
+	for (const {pid} of h3.processes('hekafsd.js')) h3.signal(pid, 'SIGKILL');
 	await findAndMend(t, cluster, {
 		h1: [
 			['config-invalid', /^\/etc\/hekafs\.conf:1$/, null],

@@ -49,7 +49,12 @@ export const startHostProcess = async (
 	});
 	const found = outsidePid === true ? null : processOf(outsidePid);
 	const signal = (name: NodeJS.Signals): void => {
-		if (!ended && found !== null) process.kill(found.outsidePid, name);
+		try {
+			if (!ended && found !== null) process.kill(found.outsidePid, name);
+		} catch (error) {
+			// It has ended, and nsenter has not yet.
+			if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
+		}
 	};
 	return {
 		pid: found?.pid ?? 0,
