@@ -79,14 +79,16 @@ const readNote = (file: string): Note | undefined => {
 const processesOf = ({hekafsd, anchor, guard}: Note): readonly ProcessIdentity[] =>
 	hekafsd.pid === process.pid && guard !== undefined ? [anchor, guard] : [anchor];
 
-/** Takes the flock of the note. The anchor of a hekafsd that was killed while it took over has it until its guard has looked. @returns whether it is had */
+/**
+ * Takes the flock of the note. The anchor of a hekafsd that was killed while it took over has it until its guard has looked.
+ * @returns false when that takes too long
+ */
 const takeLock = async (note: number): Promise<boolean> => {
-	for (
-		const endMs = performance.now() + LOCK_LIMIT_MS;
-		flock(note, LOCK.EX | LOCK.NB) < 0;
-		await delay(POLL_MS)
-	)
+	const endMs = performance.now() + LOCK_LIMIT_MS;
+	while (flock(note, LOCK.EX | LOCK.NB) < 0) {
 		if (performance.now() > endMs) return false;
+		await delay(POLL_MS);
+	}
 	return true;
 };
 
