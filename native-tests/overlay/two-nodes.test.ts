@@ -4,6 +4,7 @@ import {endBackings, overEach, overGluster, type TwoSides} from '../support/back
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {
 	checkAppends,
+	checkAwaited,
 	checkBackups,
 	checkExclusion,
 	checkHolders,
@@ -61,6 +62,15 @@ overEach('directories that are renamed over one another take turns', async (t, s
 
 overEach('rm -rf of one tree by several at once says nothing', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkTrees(t, [one, two], 10));
+});
+
+// The other node is a bare mount: an overlay would answer most of its lookups from memory.
+overGluster('a directory that the other node waits for is made without an error', async (t, {one, two}) => {
+	await withOverlay(
+		t,
+		async ({mnt}) => checkAwaited(t, {prefix: [], directory: mnt}, {prefix: [], directory: two}, 400),
+		{backing: one},
+	);
 });
 
 // A local directory has one node: nobody else changes it.

@@ -1,15 +1,21 @@
 /** The filesystems that the behaviour tests run over, each seen from two nodes: a local directory and GlusterFS. */
+import {randomUUID} from 'node:crypto';
 import {chmodSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
-import {type ClientMount} from '../../src/gluster/client-mount.ts';
+import {startBrick} from '../../src/gluster/brick.ts';
+import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
+import {brickVolfile, clientVolfile} from '../../src/gluster/volfile.ts';
+import {type Epoch, type FilesystemId, type NodeUuid} from '../../src/membership/ids.ts';
+import {makeServerSet} from '../../src/membership/server-set.ts';
 import {runOrThrow} from './run-command.ts';
-import {GlusterLab} from './gluster-lab.ts';
+import {FILESYSTEM_ID, GlusterLab} from './gluster-lab.ts';
 import {nativeTest} from './requirements.ts';
 
 const BRICKS = 3;
+const LOOPBACK = '127.0.0.1';
 
 /** One empty directory as two nodes see it: the same path twice when it is local. */
 export interface TwoSides {
@@ -23,14 +29,27 @@ let running:
 	Promise<{readonly lab: GlusterLab; readonly mounts: readonly [ClientMount, ClientMount]}> | undefined;
 let directories = 0;
 
+/** With the volfiles of hekafsd: the overlay relies on what they add to GlusterFS' defaults, such as features/sdfs (ADR-0051). */
 const startGluster = async (): NonNullable<typeof running> => {
 	const lab = await GlusterLab.make();
 	try {
-		for (let n = 1; n <= BRICKS; n++) {
-			await lab.prepare(n);
-			await lab.start(n);
+		const bricks = lab.bricks(BRICKS);
+		const servers = bricks.map(({port}) => ({uuid: randomUUID() as NodeUuid, address: LOOPBACK, port}));
+		const set = makeServerSet(FILESYSTEM_ID as FilesystemId, 1 as Epoch, servers);
+		for (const [i, {directory, port}] of bricks.entries()) {
+			const own = {set, self: servers[i]!.uuid, brickDirectory: directory, port};
+			await lab.prepare(i + 1);
+			await startBrick({
+				volfile: brickVolfile({...own, allowAddresses: [LOOPBACK], bindAddress: LOOPBACK}),
+				directory,
+				port,
+				runDirectory: lab.runDirectory(i + 1),
+				logFile: lab.log(`brick${i + 1}`),
+			});
 		}
-		const mounts = [await lab.mount(BRICKS), await lab.mount(BRICKS)] as const;
+		const mount = async (): Promise<ClientMount> =>
+			mountGeneration({...lab.mountOptions(BRICKS), volfile: clientVolfile({set})});
+		const mounts = [await mount(), await mount()] as const;
 		// Other users than root take part.
 		for (const below of ['', 'run', 'run/gen']) chmodSync(join(lab.directory, below), 0o755);
 		return {lab, mounts};

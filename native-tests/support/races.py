@@ -15,6 +15,8 @@ races.py directories DIRECTORY WHO BEGIN ROUNDS
     [what it said]}.
 races.py trees DIRECTORY WHO BEGIN ROUNDS
     Removes the same trees as the others, with rm -rf. Prints what it said, if anything: [].
+races.py awaited DIRECTORY OTHER ROUNDS
+    Makes new directories in DIRECTORY while each is looked for through OTHER without a pause. Prints the errors of mkdir: [].
 races.py newest DIRECTORY OTHER ROUNDS
     Reads names in DIRECTORY, gives them to something else through OTHER, another node's way to the same directory, gets a lock in
     DIRECTORY and reads them again. Prints how often that was not the newest: {"flock": 0, "mkdir": 0}.
@@ -197,6 +199,30 @@ def trees(directory, who, begin, rounds):
     print(json.dumps(said))
 
 
+def awaited(directory, other, rounds):
+    errors = []
+    wanted = [0]
+
+    def look():
+        while wanted[0] < rounds:
+            os.path.exists(os.path.join(other, f'awaited{wanted[0]}'))
+
+    threads = [threading.Thread(target=look) for _ in range(2)]
+    for thread in threads:
+        thread.start()
+    for n in range(rounds):
+        try:
+            os.mkdir(os.path.join(directory, f'awaited{n}'))
+        except OSError as error:
+            errors.append(errno.errorcode[error.errno])
+        wanted[0] = rounds if errors else n + 1
+        if errors:
+            break
+    for thread in threads:
+        thread.join()
+    print(json.dumps(errors))
+
+
 def newest(directory, other, rounds):
     def read(name):
         with open(os.path.join(directory, name)) as file:
@@ -328,11 +354,12 @@ def main():
         'directories': directories,
         'trees': trees,
     }
+    pairs = {'awaited': awaited, 'newest': newest, 'backup': backup, 'upgrade': upgrade}
     if kind in kinds:
         who, begin, count = rest
         kinds[kind](directory, who, float(begin), int(count))
-    elif kind in ('newest', 'backup', 'upgrade'):
-        {'newest': newest, 'backup': backup, 'upgrade': upgrade}[kind](directory, rest[0], int(rest[1]))
+    elif kind in pairs:
+        pairs[kind](directory, rest[0], int(rest[1]))
     else:
         {'hold': hold, 'try': try_both, 'wait': wait}[kind](directory)
 

@@ -141,6 +141,17 @@ export const checkExclusion = async (
 		t.deepEqual(JSON.parse(output), {flock: 0, fcntl: 0});
 };
 
+/** Who makes a new directory succeeds, although the other node looks for it all the time. */
+export const checkAwaited = async (
+	t: ExecutionContext,
+	one: Node,
+	two: Node,
+	rounds: number,
+): Promise<void> => {
+	const args = client(one, 'awaited', two.directory, String(rounds));
+	t.deepEqual(JSON.parse(await runOrThrow(one.prefix, args, {timeoutMs: TIMEOUT_MS})), []);
+};
+
 /** Who gets a lock finds under a name what the other node has given it a moment before, although he has just seen something else there. */
 export const checkNewest = async (
 	t: ExecutionContext,
