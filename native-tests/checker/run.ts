@@ -131,7 +131,7 @@ class Run {
 		this.#calm = (async () => {
 			await untilSentinel(host, 'healthy', true, CALM_LIMIT_MS).catch(() => undefined);
 			begun = begin();
-			await Promise.race([begun, delay(headStartMs)]);
+			await Promise.race([begun, delay(headStartMs, undefined, {ref: false})]);
 		})();
 		await this.#calm;
 		return begun!;
