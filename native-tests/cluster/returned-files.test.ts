@@ -1,6 +1,7 @@
 /** GlusterFS merges names when no server is known to have missed nothing: what was removed is removed again (docs/adr/0061, 0062). */
-import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
+import {killAndStart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {EVENT_FORMAT, Watching} from '../support/watching.ts';
 
@@ -21,7 +22,7 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 	await using cluster = await Cluster.serving(4, 3);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 	const servers = [h1, h2, h3];
-	await h1.shell(`mkdir -p ${ROOT}/d/sub && cd ${ROOT}/d && touch removed last kept sub/file`);
+	await h1.shell(`mkdir -p ${ROOT}/d/sub && cd ${ROOT}/d && touch removed unwritten last kept sub/file`);
 	const untilWhole = async (): Promise<void> => {
 		for (const host of servers) await untilSentinel(host, 'healthy', true);
 		await cluster.untilIdentical(servers);
@@ -45,6 +46,19 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 	await h2.shell(`cd ${ROOT}/d && mv b a && ln a a.bak`);
 	await watching.until(['CREATE d/a.bak']);
 	t.is(await h1.readFile(`${ROOT}/d/a`), '3\n');
+	// hekafsd is killed with the record in its memory: the servers refuse its journal meanwhile.
+	const lockJournals = async (flag: string): Promise<void> => {
+		const {uuid} = (await statusOf(h1)).node;
+		for (const host of [h1, h2])
+			await host.shell(`chattr -R ${flag} /var/lib/hekafs/bricks/*/.hekafs/journal/${uuid}`);
+	};
+	await lockJournals('+i');
+	try {
+		await h1.shell(`rm ${ROOT}/d/unwritten`);
+		await killAndStart(cluster, h1);
+	} finally {
+		await lockJournals('-i');
+	}
 	// Only its journal tells of it, and nobody may read that before the power is gone.
 	await h4.shell(`rm ${ROOT}/d/last`);
 	await h4.powerOff();

@@ -1,5 +1,6 @@
 /** The journal of a real daemon: who did what, over restarts and kills; versions of files that no copy takes along. */
-import {mkdirSync} from 'node:fs';
+import {mkdirSync, rmSync, writeFileSync} from 'node:fs';
+import {dirname} from 'node:path';
 import {eventually, start} from '../support/child.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -96,6 +97,27 @@ nativeTest(NEEDS, 'after a restart counters grow; after kill -9 the gap is shown
 		['cut-off', 'record', 'record'],
 	);
 	t.true(after[5]!.counter! > before[3]!.counter!);
+});
+
+nativeTest(NEEDS, 'the records that a killed hekafsd had not written are written by the next', async t => {
+	await using daemon = new LocalDaemon();
+	const killed = await daemon.start();
+	// A file in the place of its directory: nothing can be written.
+	const journals = `${daemon.backing}/.hekafs/journal`;
+	mkdirSync(dirname(journals), {recursive: true});
+	writeFileSync(journals, '');
+	t.is((await daemon.shell('cd "$1" && mkdir d && rmdir d')).exitCode, 0);
+	killed.child.kill('SIGKILL');
+	await killed.ended;
+	rmSync(journals);
+	await daemon.start();
+	await daemon.shell('mkdir "$1"/e');
+	t.deepEqual(
+		(await log(daemon)).map(({kind, operation, path}) =>
+			path === undefined ? kind : `${operation!} ${path}`,
+		),
+		['mkdir d', 'rmdir d', 'cut-off', 'mkdir e'],
+	);
 });
 
 nativeTest(NEEDS, '--follow tells what comes', async t => {

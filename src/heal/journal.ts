@@ -108,7 +108,9 @@ export class Journal {
 			node: node.self,
 			run: Date.now(),
 			cleanly: counter.cleanly,
+			start: counter.start,
 			drain: () => overlay()?.records.drain() ?? [],
+			release: () => overlay()?.records.release(),
 			files: () => (this.#mayWrite() ? this.#files() : undefined),
 			seen: () => this.#othersSeen(),
 			onRecords: records => {

@@ -18,11 +18,14 @@ const SEGMENT_NAME = /^\d{16}-\d{4}\.journal$/;
 const digits = (value: number, count: number): string => String(value).padStart(count, '0');
 
 /**
- * Named after the counter of the first record, so that names sort as records do.
- * @param names names in the directory. After a failed append the same records go to a new segment, which gets the next suffix
+ * Named after the counter of the first record, so that names sort as records do. It never sorts before another segment, since readers go
+ * on behind the last one that they know.
+ * @param names names in the directory. Records that are written again, after a failed append or a kill, go to a new segment, which gets the
+ * next suffix
  */
 export const segmentName = (first: number, names: readonly string[]): string => {
-	const begin = `${digits(first, 16)}-`;
+	const newest = Number(segmentsAmong(names).at(-1)?.slice(0, 16) ?? 0);
+	const begin = `${digits(Math.max(first, newest), 16)}-`;
 	return `${begin}${digits(names.filter(name => name.startsWith(begin)).length, 4)}.journal`;
 };
 

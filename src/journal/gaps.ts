@@ -3,7 +3,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type Entry, type JournalRecord} from './format.ts';
 
 /** Records of simultaneous changes may be written out of order. A real gap is larger, as counters are reserved ahead. */
-const OUT_OF_ORDER = 64;
+export const OUT_OF_ORDER = 64;
 
 export class Gaps {
 	readonly #last = new Map<NodeUuid, Pick<JournalRecord, 'counter' | 'timeMs'>>();

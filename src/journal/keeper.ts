@@ -16,6 +16,7 @@ import {
 	segmentName,
 	segmentsAmong,
 } from './format.ts';
+import {OUT_OF_ORDER} from './gaps.ts';
 import {compareVectors, type VersionVector} from './vector.ts';
 import {type JournalFiles} from './ports.ts';
 
@@ -32,8 +33,12 @@ export interface KeeperOptions {
 	readonly run: number;
 	/** Whether the previous run ended regularly. */
 	readonly cleanly: boolean;
+	/** This run's counters begin after this one. Records up to it are those that a killed hekafsd had not written. */
+	readonly start: number;
 	/** Takes the records that requests have left since the last call. */
 	readonly drain: () => readonly Buffer[];
+	/** Called when all records that were taken are written. */
+	readonly release: () => void;
 	/** Where to write; undefined while nothing may be written. */
 	readonly files: () => JournalFiles | undefined;
 	/** The other nodes' changes that this node knows. */
@@ -79,6 +84,8 @@ export class JournalKeeper {
 	#pending: JournalRecord[] = [];
 	#segment: Segment | undefined;
 	#cleanly: boolean;
+	/** The counter of the last record that was written. */
+	#last: number | undefined;
 	/** The last vector in the segment. */
 	#told: VersionVector | undefined;
 	#failing = false;
@@ -111,7 +118,7 @@ export class JournalKeeper {
 			const files = this.#o.files();
 			if (files === undefined) return;
 			try {
-				await this.#write(files, this.#pending.slice(0, this.#batchMax));
+				await this.#write(files, this.#nextBatch());
 				this.#failing = false;
 				this.#batchMax = Math.min(BATCH_MAX, this.#batchMax * 2);
 			} catch (error) {
@@ -123,6 +130,18 @@ export class JournalKeeper {
 				return;
 			}
 		}
+		this.#o.release();
+	}
+
+	/** Whether the second counter is of a later run than the first. Each run has segments of its own: readers tell runs apart by them. */
+	#isNextRun(before: number, counter: number): boolean {
+		return before <= this.#o.start && counter > before + OUT_OF_ORDER;
+	}
+
+	#nextBatch(): readonly JournalRecord[] {
+		const batch = this.#pending.slice(0, this.#batchMax);
+		const next = batch.findIndex(({counter}, i) => i > 0 && this.#isNextRun(batch[i - 1]!.counter, counter));
+		return next < 0 ? batch : batch.slice(0, next);
 	}
 
 	#take(): void {
@@ -136,10 +155,14 @@ export class JournalKeeper {
 
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
 		const records = await this.#lookAt(files, batch);
-		const segment = await this.#openSegment(files, batch[0]!.counter);
+		const first = batch[0]!.counter;
+		// The killed run goes on with its last records; it was cut off after them.
+		if (this.#last === undefined) this.#cleanly ||= first <= this.#o.start;
+		else if (this.#isNextRun(this.#last, first)) [this.#segment, this.#cleanly] = [undefined, false];
+		const segment = await this.#openSegment(files, first);
 		const seen = this.#o.seen();
 		const payloads: Buffer[] = [];
-		if (segment.size === 0) payloads.push(encodeHeader(this.#header(batch[0]!.counter)));
+		if (segment.size === 0) payloads.push(encodeHeader(this.#header(first)));
 		if (segment.size === 0 || this.#told === undefined || compareVectors(this.#told, seen) !== 'equal')
 			payloads.push(encodeSeen(seen));
 		for (const record of records) payloads.push(encodeRecord(record));
@@ -148,6 +171,7 @@ export class JournalKeeper {
 		await files.touch(JOURNAL_DIRECTORY).catch(() => undefined);
 		this.#told = seen;
 		this.#cleanly = true;
+		this.#last = batch.at(-1)!.counter;
 		this.#pending = this.#pending.slice(batch.length);
 		this.#o.onRecords(records);
 	}

@@ -180,7 +180,11 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		inoOf,
 		placeOf: nodeid => inodes.placeOf(nodeid),
 		stateRemoved: () => ctx.removed,
-		isUnhealed: () => guard.view().unhealed,
+		isUnhealed: () => {
+			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.
+			const {state, unhealed} = guard.view();
+			return unhealed || state !== 'open';
+		},
 		// Only this node changes a local directory.
 		hasRested: nodeid => !freshness.isShared || kept.has(nodeid),
 	});

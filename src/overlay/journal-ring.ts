@@ -1,4 +1,7 @@
-/** A ring buffer in shared memory: worker threads put records in without waiting, one other thread takes them out. */
+/**
+ * A ring buffer in shared memory: worker threads put records in without waiting, one other thread takes them out. A record stays in it until
+ * it is in the journal, so the next hekafsd finds it if this one is killed.
+ */
 import {SharedLock} from './shared-lock.ts';
 
 /** Words before the data. Positions count bytes modulo 2^32, and restart at 0 when the ring is empty. */
@@ -18,17 +21,23 @@ const LENGTH_BYTES = 4;
 export const createRingBuffer = (bytes: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_BYTES + bytes);
 
+/** How many bytes of the buffer `JournalRing.drain` may read. @param header the first words of the buffer */
+export const usedRingBytes = (header: Int32Array): number => (header[HEAD] === header[TAIL] ? 0 : Infinity);
+
 export class JournalRing {
 	readonly #words: Int32Array;
 	readonly #counter: BigInt64Array;
 	readonly #data: Uint8Array;
 	readonly #lock: SharedLock;
+	/** The position up to which records were taken out. */
+	#drained: number;
 
 	constructor(buffer: SharedArrayBuffer) {
 		this.#words = new Int32Array(buffer, 0, HEADER_BYTES / Int32Array.BYTES_PER_ELEMENT);
 		this.#counter = new BigInt64Array(buffer, 0, HEADER_BYTES / BigInt64Array.BYTES_PER_ELEMENT);
 		this.#data = new Uint8Array(buffer, HEADER_BYTES);
 		this.#lock = new SharedLock(this.#words, LOCK);
+		this.#drained = Atomics.load(this.#words, TAIL);
 	}
 
 	/** The last counter given out. */
@@ -69,30 +78,35 @@ export class JournalRing {
 		return pushed;
 	}
 
-	/** Takes all records out, oldest first. For one thread only. */
+	/** Takes out the records that are new since the last call, oldest first. They keep their room until `release`. For one thread only. */
 	drain(): Buffer[] {
-		const tail = Atomics.load(this.#words, TAIL) >>> 0;
-		const head = Atomics.load(this.#words, HEAD) >>> 0;
-		const bytes = this.#copyOut(tail, (head - tail) >>> 0);
+		const from = this.#drained;
+		this.#drained = Atomics.load(this.#words, HEAD);
+		const size = (this.#drained - from) >>> 0;
+		// A process that was killed in the midst of `release` has left a head before the tail.
+		const bytes = this.#copyOut(from >>> 0, size > this.#data.length ? 0 : size);
 		const records: Buffer[] = [];
 		for (let at = 0; at < bytes.length;) {
 			const length = bytes.readUInt32LE(at);
 			records.push(bytes.subarray(at + LENGTH_BYTES, at + LENGTH_BYTES + length));
 			at += LENGTH_BYTES + length;
 		}
-		// Back at the front the ring hardly ever uses, and keeps in memory, more than its first pages.
-		this.#lock.run(() => {
-			const isEmpty = this.#words[HEAD]! >>> 0 === head;
-			if (isEmpty) Atomics.store(this.#words, HEAD, 0);
-			Atomics.store(this.#words, TAIL, isEmpty ? 0 : head | 0);
-		});
 		return records;
+	}
+
+	/** Frees the room of all records that were taken out. For the thread that takes them out. */
+	release(): void {
+		this.#lock.run(() => {
+			// Back at the front the ring seldom uses, and keeps in memory, more than its first pages.
+			if (this.#words[HEAD] === this.#drained) this.#drained = Atomics.store(this.#words, HEAD, 0);
+			Atomics.store(this.#words, TAIL, this.#drained);
+		});
 	}
 
 	/** Resolves when there is something to take out. For the thread that does. */
 	async untilPushed(): Promise<void> {
 		const head = Atomics.load(this.#words, HEAD);
-		if (head === Atomics.load(this.#words, TAIL)) await Atomics.waitAsync(this.#words, HEAD, head).value;
+		if (head === this.#drained) await Atomics.waitAsync(this.#words, HEAD, head).value;
 	}
 
 	/**

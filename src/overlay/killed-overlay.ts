@@ -8,6 +8,7 @@ import {usedHandleBytes} from './handle-layout.ts';
 import {recordsOf, renumber} from './handle-records.ts';
 import {ROOT_NODE, usedNodeBytes} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
+import {JournalRing, usedRingBytes} from './journal-ring.ts';
 import {type LeftOverlay, otherRecords} from './left-overlay.ts';
 import {type SharedState} from './shared-state.ts';
 import {usedSlabBytes} from './slab.ts';
@@ -26,6 +27,7 @@ const TABLES = [
 	'rules',
 	'staging',
 	'echo',
+	'ring',
 ] as const satisfies ReadonlyArray<keyof SharedState>;
 type Tables = Readonly<Record<(typeof TABLES)[number], MemoryPlace>>;
 
@@ -90,6 +92,7 @@ export const overlayOfKilled = (
 	const known = new Set(all.map(({nodeid}) => nodeid));
 	const root = new CurrentRoot(readLocked(remains, tables.root));
 	const connections = readTable(remains, tables.connections);
+	const ring = new JournalRing(readUsed(remains, tables.ring, usedRingBytes));
 	return {
 		overlay: {
 			session: device,
@@ -100,6 +103,7 @@ export const overlayOfKilled = (
 			}),
 			handles,
 			staged: staged.map(record => withStagedDescriptors(record, fd => remains.descriptor(fd))),
+			unwritten: ring.drain().map(record => record.toString('base64')),
 			...otherRecords({connections, echo: readTable(remains, tables.echo)}, root),
 		},
 		generation: root.mountGeneration,

@@ -30,6 +30,8 @@ export interface LeftOverlay {
 	readonly root: string;
 	/** The process that repeats others' changes for watchers. It may outlive its hekafsd for a moment. */
 	readonly echo?: number | undefined;
+	/** Records for the journal that a killed process had not written, in base64. One that ends on purpose writes its own. */
+	readonly unwritten?: readonly string[];
 }
 
 /**
@@ -66,8 +68,8 @@ export const otherRecords = (
 /** Takes the tables over, before the first request is served. */
 export const fillTables = (
 	state: SharedState,
-	{inodes, root}: Tables,
-	{nodes, handles, staged, connections, root: attributes}: LeftOverlay,
+	{inodes, ring, root}: Tables,
+	{nodes, handles, staged, connections, root: attributes, unwritten = []}: LeftOverlay,
 ): void => {
 	// No generation is current yet: whoever needs one waits.
 	root.attach(0, Buffer.from(attributes, 'base64'), false);
@@ -75,6 +77,7 @@ export const fillTables = (
 	fillHandles(state, handles);
 	fillStaging(state.staging, staged);
 	fillConnections(state.connections, connections);
+	for (const record of unwritten) ring.push(Buffer.from(record, 'base64'));
 };
 
 /** The descriptors that the next process must have. */

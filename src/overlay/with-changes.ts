@@ -34,7 +34,7 @@ export interface Listeners {
 	readonly placeOf: (nodeid: number) => Place | undefined;
 	/** Attributes of the file that `unlink` or `rmdir` has just removed; null: nothing was there, or the file has another name. */
 	readonly stateRemoved: () => FileState | null;
-	/** Whether a server is away, or has to be healed. */
+	/** Whether a server may be away, or has to be healed. */
 	readonly isUnhealed: () => boolean;
 	/** Whether the file, which was just opened, has not changed for a while. */
 	readonly hasRested: (nodeid: number) => boolean;

@@ -19,6 +19,7 @@ import {
 	type JournalRecord,
 	type Operation,
 	SEGMENT_MAX_BYTES,
+	segmentName,
 	SEGMENTS_MAX,
 } from '../../../src/journal/format.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
@@ -27,16 +28,21 @@ import {uuidOf} from '../../support/sets.ts';
 
 const NODE = uuidOf(1);
 
-const keeperOn = (files: MemoryJournal | undefined, over: {cleanly?: boolean; node?: NodeUuid} = {}) => {
+const keeperOn = (
+	files: MemoryJournal | undefined,
+	over: {cleanly?: boolean; node?: NodeUuid; start?: number} = {},
+) => {
 	const ring: Buffer[] = [];
 	const written: JournalRecord[] = [];
 	const problems: unknown[] = [];
-	const place = {files};
+	const place = {files, released: 0};
 	const keeper = new JournalKeeper({
 		node: over.node ?? NODE,
 		run: 1_700_000_000_000,
 		cleanly: over.cleanly ?? true,
+		start: over.start ?? 0,
 		drain: () => ring.splice(0),
+		release: () => (place.released = written.length),
 		files: () => place.files,
 		seen: () => new Map([[uuidOf(2), 5]]),
 		onRecords: records => written.push(...records),
@@ -129,6 +135,37 @@ test('what can not be written now is written later, after a torn append in a fil
 	await keeper.turn();
 	t.deepEqual(countersIn((await readAll(files)).get(NODE)), [1, 2, 3]);
 	t.is([...files.files.keys()].length, 2);
+});
+
+test('what killed runs had not written comes once, before the line that says that they were cut off', async t => {
+	const files = new MemoryJournal();
+	const killed = keeperOn(files);
+	killed.push(recordOf(1));
+	await killed.keeper.turn();
+	files.failAfter = 20;
+	killed.push(recordOf(2), recordOf(3));
+	await killed.keeper.turn();
+	t.is(killed.place.released, 1, 'what is not written is not released');
+	const told: Entry[] = [];
+	const follower = new JournalFollower({
+		files: () => files,
+		onlyOnce: () => false,
+		onEntries: (_node, entries) => told.push(...entries),
+	});
+	// The killed run has begun a segment with its last record, and did not live to release the others.
+	killed.push(recordOf(4));
+	files.files.set(`${journalOf(NODE)}/${segmentName(4, [])}`, Buffer.alloc(0));
+	await follower.turn();
+	const next = keeperOn(files, {cleanly: false, start: 2000});
+	next.push(...[1, 2, 3, 4, 1001, 2001].map(counter => recordOf(counter)));
+	await next.keeper.turn();
+	t.is(next.place.released, 6);
+	await follower.turn();
+	await follower.turn();
+	t.deepEqual(
+		linesOfNode(NODE, told).map(line => (line.kind === 'record' ? line.record.counter : line.kind)),
+		[1, 2, 3, 4, 'cut-off', 1001, 'cut-off', 2001],
+	);
 });
 
 test('records that are too many for the deadline of a call are written in smaller parts', async t => {

@@ -14,17 +14,35 @@ test('a ring gives back what was put in, and uses no more of its memory than tha
 		const records = Array.from({length: i % 4}, (_, k) => Buffer.alloc((i * 7 + k) % 50, i));
 		for (const record of records) t.true(ring.push(record));
 		t.deepEqual(ring.drain(), records);
+		ring.release();
 	}
 	t.true(new Uint8Array(buffer).subarray(256).every(byte => byte === 0));
 });
 
-test('a full ring drops and counts, and takes again once it is drained', t => {
+test('a full ring drops and counts, and takes again once its records are released', t => {
 	const ring = new JournalRing(createRingBuffer(64));
 	t.true(ring.push(Buffer.alloc(50)));
 	t.false(ring.push(Buffer.alloc(20)));
 	t.is(ring.dropped, 1);
 	t.is(ring.drain().length, 1);
+	ring.release();
 	t.true(ring.push(Buffer.alloc(60)));
+});
+
+test('records stay in the memory until they are released', t => {
+	const buffer = createRingBuffer(64);
+	const ring = new JournalRing(buffer);
+	const left = (): string[] => new JournalRing(buffer).drain().map(String);
+	ring.push(Buffer.from('one'));
+	ring.drain();
+	ring.push(Buffer.from('two'));
+	t.deepEqual(left(), ['one', 'two']);
+	ring.release();
+	t.deepEqual(left(), ['two']);
+	t.deepEqual(ring.drain().map(String), ['two']);
+	// The word of the head, as `release` sets it first.
+	new Int32Array(buffer)[1] = 0;
+	t.deepEqual(left(), []);
 });
 
 test('the counter goes on from where it is told, past 2^32', t => {
@@ -86,6 +104,7 @@ test('threads that push at once, round its end many times, lose nothing, mix not
 			counters.add(record.readUInt32LE());
 			t.true(record.subarray(4).every(byte => byte === record[4]));
 		}
+		ring.release();
 		await new Promise(resolve => setImmediate(resolve));
 	}
 	t.is(counters.size, 15_000);
