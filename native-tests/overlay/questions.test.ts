@@ -28,6 +28,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
 	replace: {LOOKUP: 6, CREATE: 1, WRITE: 1, FLUSH: 1, RENAME: 1},
 	directories: {LOOKUP: 3, STAT: 2, MKDIR: 1, RMDIR: 1},
 	read: {OPEN: 1, FSTAT: 2, READ: 1, FLUSH: 1},
+	label: {},
 };
 
 nativeTest(['root', 'fuse', 'gluster'], 'the servers are asked no more often than it takes', async t => {

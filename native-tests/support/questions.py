@@ -4,6 +4,7 @@ usage: questions.py PRIVATE-MOUNT DIRECTORY
 Prints one line of JSON: for each kind of change the questions by name, all times that it was done together.
 """
 
+import errno
 import json
 import os
 import re
@@ -50,11 +51,22 @@ def read(_name):
     os.close(descriptor)
 
 
+def label(_name):
+    """What `ls -l` asks of each file beside its attributes; through a descriptor, so that no name is looked up."""
+    try:
+        os.getxattr(labelled, "security.selinux")
+    except OSError as error:
+        if error.errno != errno.ENODATA:
+            raise
+
+
 os.chdir(directory)
+create("labelled")
+labelled = os.open("labelled", os.O_RDONLY)
 with open(f"{mount}/.meta/measure_latency", "w") as file:
     file.write("1")
 answer = {}
-for change in (create, replace, directories, read):
+for change in (create, replace, directories, read, label):
     # The first time something is asked that is known then.
     change(f"first-{change.__name__}")
     counted()

@@ -18,16 +18,17 @@ const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
 const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
 
 /**
- * The kernel asks for this attribute at each write. The mount is nosuid, so capabilities have no effect: the overlay stores none and
- * answers ENODATA from memory.
+ * The overlay stores neither of these, as a GlusterFS mount by default, and answers ENODATA from memory. The kernel asks for the first at each
+ * write; the mount is nosuid, so it would have no effect. `ls -l` asks for the second of each file.
  */
-const CAPABILITY = Buffer.from('security.capability');
+const NEVER_STORED = ['security.capability', 'security.selinux'].map(name => Buffer.from(name));
+const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.equals(each));
 
 /** Room for a list from the backing: XATTR_LIST_MAX, linux/limits.h. */
 const LIST_MAX = 65536;
 
 const isOurs = (name: Buffer): boolean =>
-	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix)) && !name.equals(CAPABILITY);
+	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix)) && !isNeverStored(name);
 
 /**
  * Moves the users' attributes to the front of a list of NUL-terminated names.
@@ -68,7 +69,7 @@ export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperat
 		},
 
 		getxattr(_caller, nodeid, name, into) {
-			if (!isOurs(name)) return name.equals(CAPABILITY) ? -ENODATA : -EOPNOTSUPP;
+			if (!isOurs(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
 			return guard.read(generation =>
 				nodes.withFile(nodeid, generation, fd => getxattr(pathOfDescriptor(fd), name, into)),
 			);
