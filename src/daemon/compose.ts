@@ -376,7 +376,9 @@ const begin = async (
 	}
 	node.current = new LocalMount(config.backend.directory);
 	await overlay.switchTo(node.current.generation, {path: node.current.path});
+	loop.goOn(undefined);
 	await loop.turnNow();
+	await untilDecided(node);
 	overlay.goOn();
 };
 

@@ -87,9 +87,12 @@ export class Loop {
 		return state?.set.epoch === FIRST_EPOCH && !state.founding && isAlone && !node.holdsFiles && !isUsed();
 	}
 
-	/** To be called before the start, when this process goes on with the mount of another hekafsd. */
+	/** To be called before the start, when there is a mount already: a local directory, or the mount of another hekafsd. */
 	goOn(heals: Heals | undefined): void {
-		const {current} = this.#options.node;
+		const {node} = this.#options;
+		const {current} = node;
+		// Silence counts from now. On a slow machine the start alone may have taken longer than a mount may be silent.
+		node.answeredAtMs = node.ports.now();
 		if (heals === undefined || current?.set === undefined) return;
 		this.#heals.know(heals);
 		this.#upBefore = new Set(current.set.servers.map(({uuid}) => uuid));
