@@ -103,6 +103,11 @@ export class Copies {
 		if (this.#othersUpTo !== ((before + paths.length) | 0)) this.#ownUpTo = this.#othersUpTo;
 	}
 
+	/** The more nodes the cluster has, the more seldom each compares a large tree. */
+	set nodes(count: number) {
+		this.#turn.nodes = count;
+	}
+
 	/** The copy with that number is being read, and must stay on the disk. 0: none is. */
 	served(serial: number): void {
 		this.#turn.served = serial;

@@ -22,6 +22,8 @@ const REST_MAX_MS = 500;
  */
 const LOOK_SHARE = 10;
 const TOO_LARGE_SHARE = 50;
+/** All nodes ask the same bricks: together their looks take at most one part in this many. */
+const CLUSTER_SHARE = 2;
 const PASSES_KEPT = 3;
 /** The rest after a look that has failed. */
 const RETRY_MS = 1000;
@@ -29,7 +31,7 @@ const RETRY_MS = 1000;
 const RETRY_TOLD_MS = 250;
 
 /** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
-class Pace {
+export class Pace {
 	readonly #lookEveryMs: number;
 	/** Durations of the last passes over the whole tree, the newest last. */
 	#passesMs: readonly number[] = [];
@@ -78,11 +80,12 @@ class Pace {
 		this.#nextLookMs = performance.now() + this.#lookEveryMs;
 	}
 
-	/** Called after a look at the whole tree. */
-	looked(): void {
+	/** Called after a look at the whole tree. @param nodes of the cluster */
+	looked(nodes: number): void {
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
 		const passMs = Math.min(...this.#passesMs);
-		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, passMs * LOOK_SHARE);
+		const share = Math.max(LOOK_SHARE, nodes * CLUSTER_SHARE);
+		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, passMs * share);
 	}
 
 	/** The tree is too large. Each look reads up to the limit, so it is not repeated sooner than one that succeeds. */
@@ -287,7 +290,7 @@ export class Follow {
 			const start = performance.now();
 			const done = this.#guarded(() => (due ? this.#lookAtAll() : this.#lookAtTold()));
 			this.#pace.rest(start);
-			if (done === 'full') this.#pace.looked();
+			if (done === 'full') this.#pace.looked(this.#turn.nodes);
 			else if (done === 'too large') this.#pace.tooLarge(start);
 			else if (done === 'failed') this.#pace.failed();
 			// The copy does not know the place of a change, so the whole tree is looked at, unless that is known to fail.

@@ -49,12 +49,13 @@ export interface FollowerReport {
 const OWNER = 0;
 /** The copy that is being served; it must not be removed. */
 const SERVED = 1;
+const NODES = 2;
 
-export const createTurn = (): SharedArrayBuffer => new SharedArrayBuffer(8);
+export const createTurn = (): SharedArrayBuffer => new SharedArrayBuffer(12);
 
 /**
  * The right to write to the copy, which one follower has at a time. A follower that returns late from a dead mount no longer has it (I6).
- * Two cells in shared memory.
+ * Beside it, what the follower has to know at once: it takes no messages while it runs.
  */
 export class Turn {
 	readonly #cells: Int32Array;
@@ -68,6 +69,14 @@ export class Turn {
 	}
 	set served(serial: number) {
 		Atomics.store(this.#cells, SERVED, serial);
+	}
+
+	/** How many nodes the cluster has; 0: unknown. */
+	get nodes(): number {
+		return Atomics.load(this.#cells, NODES);
+	}
+	set nodes(count: number) {
+		Atomics.store(this.#cells, NODES, count);
 	}
 
 	isOf(follower: number): boolean {

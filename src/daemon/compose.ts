@@ -8,7 +8,7 @@ import {Echo} from '../echo/echo.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
 import {readTls} from '../gluster/tls.ts';
-import {requireAllReady} from '../heal/all-ready.ts';
+import {AllReady} from '../heal/all-ready.ts';
 import {Changes} from '../heal/changes.ts';
 import {KeptCopies} from '../heal/copies.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
@@ -214,23 +214,24 @@ const build = (
 		atStep: pausePoint(process.env['HEKAFS_PAUSE_DIR'], log),
 		...systemClock,
 	});
-	const peers = new PeerHandler(node, () => loop.nudge());
+	const members = () => discovery.members();
+	const allReady = new AllReady(node, members);
+	const peers = new PeerHandler(node, () => loop.nudge(), allReady);
 	const loop: Loop = new Loop({
 		node,
 		knowledge: () => discovery.knowledge(),
 		afterTurn: decision => {
 			discovery.hasten();
-			slot.copies?.turn(decision.verdict === 'agreed');
+			slot.copies?.turn(decision.verdict === 'agreed', members().length + 1);
 			reporter.decided(decision);
 			page.counted(loop.heals?.pending ?? 0);
 		},
 		isUsed: () => journal.isUsed,
 		mend: async set => {
-			if (loop.heals === undefined || !isClean(loop.heals)) await requireAllReady(node, set, members());
+			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
 			return returned.remove(set);
 		},
 	});
-	const members = () => discovery.members();
 	const counter = new JournalCounter(config.state);
 	const journal: Journal = new Journal({
 		node,

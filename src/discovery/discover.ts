@@ -3,13 +3,16 @@ import createDebug from 'debug';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Member} from '../membership/report.ts';
-import {type AskOptions, askPeer, errorMessage, type PeerToAsk} from './peer-http.ts';
+import {ASK_TIMEOUT_MS, type AskOptions, askPeer, errorMessage, type PeerToAsk} from './peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS, type ProgramOutput} from './peer-status.ts';
 
 const debug = createDebug('hekafs:discovery');
 
 /** glusterd answers in 0.1 s; after this it counts as hung. */
 const PEER_STATUS_TIMEOUT_MS = 5000;
+
+/** Answers wait for each other in the thread that reads them. On a busy node a late one would count as silence, and refuse a change. */
+const ASK_EACH_MS = 200;
 
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
@@ -21,8 +24,6 @@ export interface DiscoverOptions {
 	) => Promise<ProgramOutput>;
 	/** Port of the other nodes' hekafsd. */
 	readonly port: number;
-	/** For each member. */
-	readonly askTimeoutMs?: number | undefined;
 	/** Nodes to ask even when glusterd doesn't list them: the servers that this node knows. */
 	readonly alsoAsk?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
 	/** Chooses whom to ask; all of them unless given. */
@@ -80,19 +81,19 @@ export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
 ): Promise<Discovery> => {
-	const {ask = askPeer, askTimeoutMs, whom} = options;
+	const {ask = askPeer, whom, self} = options;
 	const found = await findMembers(options, signal);
 	const known = targets(found.members ?? [], options);
 	const others = known.map(({uuid}) => uuid);
 	const chosen = whom?.(others);
+	const asked = known.filter(({uuid}) => chosen?.has(uuid) !== false);
+	const timeoutMs = Math.max(ASK_TIMEOUT_MS, asked.length * ASK_EACH_MS);
 	const answers = await Promise.all(
-		known
-			.filter(({uuid}) => chosen?.has(uuid) !== false)
-			.map(async peer => {
-				const answer = await ask(peer, {timeoutMs: askTimeoutMs, signal});
-				debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
-				return [peer.uuid, answer] as const;
-			}),
+		asked.map(async peer => {
+			const answer = await ask(peer, {timeoutMs, asker: self, signal});
+			debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
+			return [peer.uuid, answer] as const;
+		}),
 	);
 	return {...found, others, answers: new Map(answers)};
 };

@@ -1,4 +1,5 @@
 /** Repeats discovery, and keeps the last answer of each node. It informs the control loop and decides nothing. */
+import {randomInt} from 'node:crypto';
 import {readdirSync, readFileSync, statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
@@ -6,7 +7,7 @@ import {discover, type Discovery} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {whomToAsk} from './whom-to-ask.ts';
 import {run} from '../programs/command.ts';
-import {isDetached, type Knowledge} from '../heal/knowledge.ts';
+import {areHealthy, isDetached, type Knowledge} from '../heal/knowledge.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -43,6 +44,9 @@ const MEMBERS_MS = 10_000;
 /** The same while glusterd's files say that nothing has changed. They don't say whether a peer is connected. */
 const MEMBERS_QUIET_MS = 300_000;
 
+/** More than a cluster has nodes. */
+const ROUNDS_APART = 1 << 16;
+
 /** When glusterd last replaced one of its files on peers, of which it has one for each; undefined when that can't be told. */
 const peersChangedMs = async (glusterdDirectory: string): Promise<number | undefined> =>
 	stat(path.join(glusterdDirectory, 'peers')).then(
@@ -73,13 +77,15 @@ export class DiscoveryLoop {
 	readonly #o: DiscoveryLoopOptions;
 	/** The last answer of each other node. */
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
-	#round = 0;
+	#round = randomInt(ROUNDS_APART);
 	#sinceAll = 0;
 	/** Whether a node has reported something that contradicts what this one knows. */
 	#doubt = false;
 	readonly #abort = new AbortController();
 	#latest: Discovery | undefined;
 	#members: readonly Member[] = [];
+	/** Made once for each round: the loop asks for it several times at each turn. */
+	#knowledge: Knowledge | undefined;
 	readonly #ips = new NamedAddresses();
 	/** Cancels the next round. */
 	#callOff: () => void = () => undefined;
@@ -132,10 +138,7 @@ export class DiscoveryLoop {
 
 	/** The members that glusterd listed last; while it is down, their names and addresses still hold. */
 	members(): readonly Member[] {
-		return this.#members.map(member => {
-			const answer = this.#answers.get(member.uuid);
-			return answer === undefined ? member : {...member, answers: answer.kind === 'report'};
-		});
+		return this.#members;
 	}
 
 	/** The reports of the nodes that answered when they were last asked. */
@@ -164,6 +167,10 @@ export class DiscoveryLoop {
 	}
 
 	knowledge(): Knowledge {
+		return (this.#knowledge ??= this.#conclude());
+	}
+
+	#conclude(): Knowledge {
 		const latest = this.#latest;
 		const reports = this.reports();
 		return {
@@ -175,6 +182,7 @@ export class DiscoveryLoop {
 			acting: reports.flatMap(({acting}) => (acting === undefined ? [] : [acting])),
 			hints: latest === undefined ? [] : this.#hints(latest),
 			detached: latest !== undefined && isDetached(this.#o.self, latest.members ?? [], this.#answers),
+			isHealed: areHealthy(this.#o.servers(), this.#answers),
 			bricksDown: new Map(
 				reports.flatMap(({node, reasons}) =>
 					reasons.filter(({code}) => code === 'brick-down').map(reason => [node.uuid, reason] as const),
@@ -212,6 +220,7 @@ export class DiscoveryLoop {
 			serving: serving.includes(self),
 			answers: this.#answers,
 			quiet: this.#quiet,
+			doubt: this.#doubt,
 			changing: changing(),
 		});
 	}
@@ -250,7 +259,11 @@ export class DiscoveryLoop {
 			}),
 		);
 		this.#doubt = this.reports().some(report => this.#contradicts(report));
-		this.#members = discovery.members ?? this.#members;
+		this.#members = (discovery.members ?? this.#members).map(member => {
+			const answer = this.#answers.get(member.uuid);
+			return answer === undefined ? member : {...member, answers: answer.kind === 'report'};
+		});
+		this.#knowledge = undefined;
 		// Without waiting for a name server.
 		void this.#ips.of([...this.#members.flatMap(m => m.addresses), ...servers().map(s => s.address)]);
 		return discovery;

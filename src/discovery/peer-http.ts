@@ -16,11 +16,13 @@ export const errorMessage = (error: unknown): string => {
 };
 
 /** For all addresses of a member together. */
-const ASK_TIMEOUT_MS = 2000;
+export const ASK_TIMEOUT_MS = 2000;
 
 export interface AskOptions {
 	readonly timeoutMs?: number | undefined;
 	readonly maxBytes?: number | undefined;
+	/** This node, if it only wants to know of the members whether it is one of them. */
+	readonly asker?: NodeUuid | undefined;
 	readonly signal: AbortSignal;
 }
 
@@ -35,10 +37,11 @@ export interface PeerToAsk {
 /** Asks at one address. Never rejects. */
 export const askAddress = async (
 	peer: {readonly uuid: NodeUuid; readonly address: string; readonly port: number},
-	{timeoutMs = ASK_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: AskOptions,
+	{timeoutMs = ASK_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, asker, signal}: AskOptions,
 ): Promise<PeerAnswer> => {
 	const {uuid, address, port} = peer;
 	const url = `http://${hostPort(address, port)}/v1/status`;
+	const path = asker === undefined ? '/v1/status' : `/v1/status?member=${asker}`;
 	const invalid = (problem: string, other?: NodeUuid): PeerAnswer => ({
 		kind: 'invalid',
 		problem: `${url}: ${problem}`,
@@ -56,7 +59,7 @@ export const askAddress = async (
 	let answered = false as boolean;
 	try {
 		const {status, body} = await exchange({
-			target: {host: address, port, path: '/v1/status', headers: {accept: 'application/json'}},
+			target: {host: address, port, path, headers: {accept: 'application/json'}},
 			maxBytes,
 			signal: asking.signal,
 			onAnswer: () => {

@@ -5,11 +5,11 @@
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 
-/** While something is wrong, all nodes are asked, but only so often that this many requests come to a round on average. */
-const OTHERS_PER_ROUND = 8;
+/** While something is wrong, this many further nodes are asked in a round: with three servers, all of a cluster of eight. */
+const OTHERS_PER_ROUND = 4;
 
 export interface Round {
-	/** 0, 1, … */
+	/** Grows by one with each round. Nodes begin with different numbers, or all would ask the same one. */
 	readonly number: number;
 	/** Rounds since all others were asked. */
 	readonly sinceAll: number;
@@ -23,23 +23,32 @@ export interface Round {
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 	/** Whether this node knows of no problem, and of no change of the set. */
 	readonly quiet: boolean;
+	/** Whether a report contradicts what this node knows. Only the answers of all show who is right. */
+	readonly doubt: boolean;
 	/** The node that changes the server set now; undefined while none does. */
 	readonly changing: NodeUuid | 'somebody' | undefined;
 }
 
 /** @returns some of `others` */
 export const whomToAsk = (round: Round): ReadonlySet<NodeUuid> => {
-	const {number, sinceAll, others, servers, serving, answers, quiet, changing} = round;
-	const isDue = !quiet && changing === undefined && sinceAll * OTHERS_PER_ROUND >= others.length;
+	const {number, sinceAll, others, servers, serving, answers, quiet, doubt, changing} = round;
+	// A config server has to know who answers: it asks them whether their locks are back (src/heal/all-ready.ts).
+	const wantsAll = doubt || (serving && !quiet);
+	const isDue = wantsAll && changing === undefined && sinceAll * OTHERS_PER_ROUND >= others.length;
 	// A node that is not heard of for some rounds counts as dead, and its change as cut off.
-	if (isDue || changing === 'somebody' || servers.length === 0) return new Set(others);
-	// One further node in turn, so that problems which nobody reports are found, too, such as a second filesystem.
-	const inTurn = others[number % others.length];
-	const chosen = new Set(quiet && !serving ? [servers[number % servers.length]!] : servers);
+	if (isDue || changing === 'somebody') return new Set(others);
+	const chosen = new Set(
+		quiet && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
+	);
+	// Further nodes in turn, so that what no server reports is found, too, such as a second filesystem, or the first.
+	const further = others.filter(node => !servers.includes(node));
+	const count = servers.length > 0 && (quiet || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
+	for (let i = 0; i < Math.min(count, further.length); i++)
+		chosen.add(further[(number * count + i) % further.length]!);
 	for (const node of others) {
 		const answer = answers.get(node);
 		const acts = answer?.kind === 'report' && answer.report.acting !== undefined;
-		if (answer === undefined || acts || node === inTurn || node === changing) chosen.add(node);
+		if (answer === undefined || acts || node === changing) chosen.add(node);
 	}
 	return chosen;
 };

@@ -5,8 +5,9 @@
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
-import {type ServerSet} from '../membership/server-set.ts';
+import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Node} from './node.ts';
+import {type PeerRequest} from './ports.ts';
 
 const locksUnknown = (node: NodeUuid): HekafsError =>
 	new HekafsError('HEKAFS_BUSY', `node ${node} has not taken all of its locks anew`, {
@@ -35,30 +36,64 @@ export const requireReady = async (node: Node): Promise<void> => {
 	if (!(await ports.overlay.keepLocks())) throw locksUnknown(self);
 };
 
-/**
- * Asks all nodes for the same. A node that can't be reached is left out: it is usually down, and its locks are gone. Config servers are
- * asked even if they did not answer the last time: they may have started since, with their bricks.
- */
-export const requireAllReady = async (
-	node: Node,
-	set: ServerSet,
-	members: readonly Member[],
-): Promise<void> => {
-	await requireReady(node);
-	const secret = node.ports.stateStore.readSecret() ?? '';
-	const answering = members.filter(({answers}) => answers === true);
-	const others = new Set([...set.servers, ...answering].map(({uuid}) => uuid));
-	others.delete(node.self);
-	await Promise.all(
-		[...others].map(async peer => {
-			try {
-				await node.ports.peers.post(peer, {kind: 'locks', set}, secret);
-			} catch (error) {
-				if (errorCodeOf(error) === 'HEKAFS_BUSY') throw error;
-			}
-		}),
-	);
-};
+/** Asks all nodes for the same. Each method throws HekafsError HEKAFS_BUSY while a node is not ready. */
+export class AllReady {
+	readonly #node: Node;
+	readonly #members: () => readonly Member[];
+	/** The round of questions that is under way, and the one that begins after it. */
+	#round: Promise<unknown> = Promise.resolve();
+	#next: Promise<void> | undefined;
+
+	constructor(node: Node, members: () => readonly Member[]) {
+		this.#node = node;
+		this.#members = members;
+	}
+
+	/** A node without a brick has a config server ask for it: if all asked all, fifty nodes would send 2,450 requests. */
+	async require(set: ServerSet): Promise<void> {
+		const node = this.#node;
+		await requireReady(node);
+		if (!hasServer(set, node.self))
+			for (const {uuid} of set.servers) if (await this.#ask(uuid, {kind: 'locks', set, forAll: true})) return;
+		await this.#askAll(set);
+	}
+
+	/** For another node. All who come while one round is under way share the next: an answer is never older than its question. */
+	async requireForOther(set: ServerSet): Promise<void> {
+		await requireReady(this.#node);
+		if (this.#next === undefined) {
+			this.#next = this.#round.then(async () => {
+				this.#next = undefined;
+				await this.#askAll(set);
+			});
+			this.#round = this.#next.catch(() => undefined);
+		}
+		return this.#next;
+	}
+
+	/**
+	 * A node that can't be reached is left out: it is usually down, and its locks are gone. Config servers are asked even if they did not
+	 * answer the last time: they may have started since, with their bricks.
+	 */
+	async #askAll(set: ServerSet): Promise<void> {
+		const answering = this.#members().filter(({answers}) => answers === true);
+		const others = new Set([...set.servers, ...answering].map(({uuid}) => uuid));
+		others.delete(this.#node.self);
+		await Promise.all([...others].map(async peer => this.#ask(peer, {kind: 'locks', set})));
+	}
+
+	/** @returns whether the node has answered */
+	async #ask(peer: NodeUuid, request: PeerRequest): Promise<boolean> {
+		const {peers, stateStore} = this.#node.ports;
+		try {
+			await peers.post(peer, request, stateStore.readSecret() ?? '');
+			return true;
+		} catch (error) {
+			if (errorCodeOf(error) === 'HEKAFS_BUSY') throw error;
+			return false;
+		}
+	}
+}
 
 /**
  * After a change of the set, nodes grant new locks only when every node has taken over its own.

@@ -77,8 +77,9 @@ export class KeptCopies {
 		this.#copies.changedElsewhere(paths);
 	}
 
-	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. */
-	turn(agreed: boolean): void {
+	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */
+	turn(agreed: boolean, nodes = 1): void {
+		this.#copies.nodes = nodes;
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;
 		if (current.generation === this.#followed) return;

@@ -91,6 +91,11 @@ export class HealCounter {
 		return waitedMs >= PASSING_MS || heals.pending === 0 || heals.splitBrain > 0 || heals.unreachable > 0;
 	}
 
+	/** Whether nothing was pending, and nothing has happened since: the next count is only a routine one. */
+	get isAtRest(): boolean {
+		return this.#nextAtMs > 0 && this.#zeros > 0 && this.#settled !== undefined && isClean(this.#settled);
+	}
+
 	/**
 	 * Counts when it is time to; never rejects.
 	 * @returns whether the result has changed

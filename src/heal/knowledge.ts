@@ -4,7 +4,7 @@ import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member} from '../membership/report.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {type ServerSet} from '../membership/server-set.ts';
+import {type Server, type ServerSet} from '../membership/server-set.ts';
 
 export interface ReportedSet {
 	readonly node: NodeUuid;
@@ -26,9 +26,18 @@ export interface Knowledge {
 	readonly hints: readonly Reason[];
 	/** Whether this node was detached from the cluster. If that happened while it was off, its own glusterd does not know. */
 	readonly detached: boolean;
+	/** Whether each config server said last that it is healthy. Never on a config server, which does not ask itself. */
+	readonly isHealed?: boolean;
 	/** Why bricks do not run, as their servers report. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 }
+
+/** Whether each of these servers has answered last that it is healthy. */
+export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<NodeUuid, PeerAnswer>): boolean =>
+	servers.every(({uuid}) => {
+		const answer = answers.get(uuid);
+		return answer?.kind === 'report' && answer.report.health === 'healthy';
+	});
 
 const countOf = (sets: readonly ReportedSet[], filesystemId: FilesystemId): number =>
 	sets.filter(({set}) => set.filesystemId === filesystemId).length;

@@ -6,7 +6,7 @@ import {KEEP_ONE} from '../membership/reasons.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Answer, type Ask} from '../membership/vote.ts';
 import {adopt} from './adopt.ts';
-import {requireLocksTaken, requireReady} from './all-ready.ts';
+import {AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
 import {type Node} from './node.ts';
 import {type Question, type Reply} from './ports.ts';
 import {exportsNow, fence, noBrick, prepare, startChanged, startServing} from './serving.ts';
@@ -22,6 +22,7 @@ interface ChangeRequest {
 
 interface Request {
 	readonly set: ServerSet;
+	readonly forAll?: boolean | undefined;
 	readonly reason: string;
 	readonly from?: NodeUuid | undefined;
 }
@@ -49,8 +50,10 @@ const mayServe = ({asked, heardEpoch, state}: Node): boolean =>
 export class PeerHandler {
 	readonly #node: Node;
 	readonly #nudge: () => void;
+	readonly #all: AllReady;
 
-	constructor(node: Node, nudge: () => void) {
+	constructor(node: Node, nudge: () => void, all = new AllReady(node, () => [])) {
+		this.#all = all;
 		this.#node = node;
 		this.#nudge = nudge;
 	}
@@ -69,9 +72,9 @@ export class PeerHandler {
 		return {};
 	}
 
-	async locks({set}: Request): Promise<Record<string, never>> {
+	async locks({set, forAll}: Request): Promise<Record<string, never>> {
 		requireOurs(this.#node, set);
-		await requireReady(this.#node);
+		await (forAll === true ? this.#all.requireForOther(set) : requireReady(this.#node));
 		return {};
 	}
 

@@ -191,6 +191,8 @@ export interface PeerPort {
 export interface PeerRequest {
 	readonly kind: 'announce' | 'switching' | 'adopt' | 'locks';
 	readonly set: ServerSet;
+	/** With `locks`: the config server asks all other nodes, too. */
+	readonly forAll?: true;
 }
 
 /** The questions to a server about a change: votes, and parts of a change that it has recorded. */

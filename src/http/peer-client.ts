@@ -101,6 +101,9 @@ const isRefused = (error: unknown): boolean => {
 /** Votes wait for a state file and for a brick to end; a server that hangs must not hold the others up. */
 const VOTE_TIMEOUT_MS = 8000;
 
+/** A server that asks all nodes may have to wait for the end of one round of questions, and then for a node that hangs. */
+const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
+
 const PATHS = {
 	announce: PEER_PATHS.announce,
 	switching: PEER_PATHS.switching,
@@ -155,14 +158,10 @@ export const peerPort = (
 		}
 	};
 	return {
-		post: async (peer, {kind, set}, secret) => {
-			await send(
-				peer,
-				PATHS[kind],
-				{set, ...told},
-				secret,
-				kind === 'locks' ? VOTE_TIMEOUT_MS : REQUEST_TIMEOUT_MS,
-			);
+		post: async (peer, {kind, ...request}, secret) => {
+			const locksMs = request.forAll === true ? FOR_ALL_TIMEOUT_MS : VOTE_TIMEOUT_MS;
+			const timeoutMs = kind === 'locks' ? locksMs : REQUEST_TIMEOUT_MS;
+			await send(peer, PATHS[kind], {...request, ...told}, secret, timeoutMs);
 		},
 		ask: async (peer, change, question, secret) => {
 			const body = {change, question, ...told};

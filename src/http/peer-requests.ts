@@ -16,6 +16,8 @@ export interface PeerRequest {
 	readonly reason: string;
 	/** The node that asks; undefined when an older version runs there. */
 	readonly from?: NodeUuid | undefined;
+	/** With `locks`: the answer is to hold for all nodes. */
+	readonly forAll?: boolean | undefined;
 }
 
 /** What one server may ask another about a change of the set. */
@@ -79,6 +81,7 @@ const requestSchema: z.ZodType<PeerRequest> = z.object({
 	set: serverSetSchema,
 	reason: reasonSchema,
 	from: nodeUuidSchema.optional(),
+	forAll: z.boolean().optional(),
 });
 
 const wordSchema = z.enum(['go', 'abort']);

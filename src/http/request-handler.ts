@@ -188,11 +188,11 @@ const answerOperation = async (
 
 const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): Promise<void> => {
 	const {request, response, signal} = exchange;
-	const path = (request.url ?? '').split('?', 1)[0]!;
+	const [path = '', query] = (request.url ?? '').split('?', 2);
 	const route = findRoute(options.routes, door, request.method ?? '', path);
 	switch (route.kind) {
 		case 'text':
-			send(response, 200, route.contentType, route.text(door));
+			send(response, 200, route.contentType, route.text(door, new URLSearchParams(query)));
 			break;
 		case 'page':
 			if (request.headers.accept?.includes('text/html') === true)

@@ -1,5 +1,5 @@
 /** The table of the paths that hekafsd answers, and from where they can be used. */
-import {reportForAll, type StatusReport} from '../membership/report.ts';
+import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
 import {
 	type Control,
 	type ControlContext,
@@ -38,7 +38,11 @@ interface Common {
 
 export type Route =
 	/** Answered from memory, at once. */
-	| (Common & {readonly kind: 'text'; readonly contentType: string; readonly text: (door: Door) => string})
+	| (Common & {
+			readonly kind: 'text';
+			readonly contentType: string;
+			readonly text: (door: Door, query: URLSearchParams) => string;
+	  })
 	/** A page for browsers; other clients get text. */
 	| (Common & {readonly kind: 'page'; readonly text: () => string; readonly page: (door: Door) => string})
 	/** Server-sent events: the page's sections as they change. */
@@ -114,7 +118,11 @@ const statusRoutes = ({report, metrics, page}: RouteHandlers): readonly Route[] 
 		path: '/v1/status',
 		doors: BOTH,
 		contentType: JSON_TYPE,
-		text: door => toJsonText(door === 'socket' ? report() : reportForAll(report())),
+		text: (door, query) => {
+			const whole = door === 'socket' ? report() : reportForAll(report());
+			const member = query.get('member');
+			return toJsonText(member === null ? whole : reportForMember(whole, member));
+		},
 	},
 	{kind: 'query', path: '/metrics', doors: BOTH, contentType: METRICS_TYPE, query: metrics},
 ];

@@ -143,6 +143,15 @@ export const reportForAll = (report: StatusReport): StatusReport => {
 	};
 };
 
+/**
+ * The report for another node, whose size must not grow with the cluster: of the members only that node. If it is none, another one is
+ * named: no members at all mean that they are not known.
+ */
+export const reportForMember = (report: StatusReport, uuid: string): StatusReport => {
+	const own = report.members.filter(member => member.uuid === uuid);
+	return {...report, members: own.length > 0 ? own : report.members.slice(0, 1)};
+};
+
 export type ReportRead =
 	| {readonly kind: 'report'; readonly report: StatusReport}
 	| {readonly kind: 'invalid'; readonly problem: string};

@@ -1,6 +1,6 @@
 /** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
 import {Changes, type Findings} from '../../src/heal/changes.ts';
-import {type Knowledge} from '../../src/heal/knowledge.ts';
+import {areHealthy, type Knowledge} from '../../src/heal/knowledge.ts';
 import {Loop} from '../../src/heal/loop.ts';
 import {Node} from '../../src/heal/node.ts';
 import {PeerHandler} from '../../src/heal/peer-handler.ts';
@@ -321,6 +321,7 @@ export class Daemon {
 			),
 			hints: [],
 			detached: false,
+			isHealed: areHealthy(this.node.state?.set.servers ?? [], answers),
 			bricksDown: new Map(),
 		};
 	}

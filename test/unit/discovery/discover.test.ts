@@ -49,6 +49,20 @@ test('members and what each of them says; never oneself', async t => {
 	);
 });
 
+test('the more nodes are asked at once, the longer each may take', async t => {
+	const limitOf = async (others: number): Promise<number | undefined> => {
+		let limit: number | undefined;
+		const ask: DiscoverOptions['ask'] = async (_peer, {timeoutMs}) => {
+			limit = timeoutMs;
+			return Promise.resolve(silent);
+		};
+		const members = xml(...Array.from({length: others}, (_, i) => i + 2));
+		await discover({...optionsOf(members, () => silent), ask}, {signal});
+		return limit;
+	};
+	t.deepEqual([await limitOf(3), await limitOf(50)], [2000, 10_000]);
+});
+
 test('all at once: one that takes its time holds nobody up', async t => {
 	const order: string[] = [];
 	let release: (answer: PeerAnswer) => void;

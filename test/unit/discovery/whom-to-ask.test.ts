@@ -19,6 +19,7 @@ const round: Round = {
 	serving: false,
 	answers,
 	quiet: true,
+	doubt: false,
 	changing: undefined,
 };
 
@@ -39,19 +40,41 @@ test('a config server asks all the others of them', t => {
 	t.true(whom.size <= 4);
 });
 
-test('everybody is asked as soon as something is wrong, then the more seldom the more there are', t => {
-	const wrong = {...round, quiet: false};
-	t.is(whomToAsk(wrong).size, others.length);
-	let requests = 0;
-	for (let sinceAll = 1, i = 0; i < 70; i++) {
-		const {size} = whomToAsk({...wrong, number: i, sinceAll});
-		sinceAll = size === others.length ? 1 : sinceAll + 1;
-		requests += size;
-	}
-	t.true(requests / 70 < 12, `${requests / 70}`);
-	const few = {...wrong, others: others.slice(0, 7), sinceAll: 1};
-	t.is(whomToAsk(few).size, 7);
+/** The rounds of a node, from one in which everybody is due. @returns whom it asks in each */
+const roundsOf = (first: Round, count: number): ReadonlyArray<ReadonlySet<NodeUuid>> => {
+	let {sinceAll} = first;
+	return Array.from({length: count}, (_, i) => {
+		const whom = whomToAsk({...first, number: first.number + i, sinceAll});
+		sinceAll = whom.size === first.others.length ? 1 : sinceAll + 1;
+		return whom;
+	});
+};
+
+for (const [what, over] of [
+	['while something is wrong', {quiet: false}],
+	['while there is no filesystem', {quiet: false, servers: []}],
+	['as the only config server', {serving: true, servers: []}],
+] as const)
+	test(`${what} a node asks a few in each round, and so everybody in the end`, t => {
+		const rounds = roundsOf({...round, ...over}, 13);
+		for (const {size} of rounds) t.true(size <= 7, `${size}`);
+		t.is(new Set(rounds.flatMap(whom => [...whom])).size, others.length);
+	});
+
+test('in a cluster of eight everybody is asked in each round while something is wrong', t => {
+	for (const {size} of roundsOf({...round, quiet: false, others: others.slice(0, 7)}, 5)) t.is(size, 7);
 });
+
+for (const [who, over] of [
+	['a node that is contradicted', {doubt: true}],
+	['a config server with a problem', {serving: true}],
+] as const)
+	test(`${who} asks everybody at once, then the more seldom the more there are`, t => {
+		const rounds = roundsOf({...round, quiet: false, ...over}, 70);
+		t.is(rounds[0]!.size, others.length);
+		const requests = rounds.reduce((sum, {size}) => sum + size, 0);
+		t.true(requests / 70 < 12, `${requests / 70}`);
+	});
 
 test('during a change the node that carries it out is asked each time, and whoever says that it acts', t => {
 	const changing = others.at(-1)!;
@@ -65,10 +88,9 @@ test('during a change the node that carries it out is asked each time, and whoev
 	t.true(whomToAsk({...round, answers: new Map([...answers, [uuidOf(30), acts]])}).has(uuidOf(30)));
 });
 
-test('who was never asked is asked, and everybody while no server is known', t => {
+test('who was never asked is asked', t => {
 	const unknown = new Map([...answers].filter(([uuid]) => uuid !== uuidOf(40)));
 	t.true(whomToAsk({...round, answers: unknown}).has(uuidOf(40)));
-	t.is(whomToAsk({...round, servers: []}).size, others.length);
 	t.false(whomToAsk({...round, answers: new Map([...answers, [uuidOf(40), silent]])}).has(uuidOf(40)));
 	t.is(whomToAsk({...round, others: [], servers: []}).size, 0);
 });

@@ -14,3 +14,28 @@ test('a node without a brick takes its time while nobody asks it for anything; a
 	t.is(paceOf(2, 10_000), 1000, 'a health check each ten seconds');
 	t.is(paceOf(1, 60_000), 1000);
 });
+
+test('a node without a brick counts no heals while the config servers say that there are none', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
+	await run.rest();
+	await run.pass(60_000);
+	const counts = [0, 0, 0];
+	let pending = 0;
+	for (const i of counts.keys())
+		Object.assign(run.cluster.daemon(i + 1).node.ports.bricks, {
+			countHeals: async () => {
+				counts[i]!++;
+				return Promise.resolve({pending, splitBrain: 0, unreachable: 0});
+			},
+		});
+	await run.pass(300_000);
+	t.deepEqual(
+		counts.map(count => count > 0),
+		[true, true, false],
+	);
+	const {loop} = run.cluster.daemon(3);
+	t.is(loop.decision.health, 'healthy');
+	pending = 7;
+	await run.pass(40_000);
+	t.is(loop.heals?.pending, 7, 'it counts by itself when they say something else');
+});

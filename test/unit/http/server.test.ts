@@ -5,6 +5,7 @@ import {mkdir, mkdtemp, readdir, rm, stat, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
+import {askAddress} from '../../../src/discovery/peer-http.ts';
 import {HekafsError} from '../../../src/errors.ts';
 import {postSigned} from '../../../src/http/peer-client.ts';
 import {parseAnswer, parseBlames, PEER_PATHS} from '../../../src/http/peer-requests.ts';
@@ -25,6 +26,7 @@ import {
 	startNode,
 	type HttpNode,
 } from '../../support/http-node.ts';
+import {uuidOf} from '../../support/sets.ts';
 
 const url = (node: HttpNode, path: string): string => `http://127.0.0.1:${node.port}${path}`;
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
@@ -39,6 +41,16 @@ test('GET /v1/status answers the report, readable and ended by a newline', async
 	t.deepEqual(JSON.parse(text), JSON.parse(JSON.stringify(REPORT)));
 	t.true(text.includes('\n  "health": "healthy"') && text.endsWith('}\n'));
 	t.is(await queryControl('/v1/status', {socketPath: node.socketPath}), text);
+});
+
+test('a node that asks is told of one member, however many there are', async t => {
+	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
+	await using node = await startNode({report: () => ({...REPORT, members})});
+	const peer = {uuid: REPORT.node.uuid, address: '127.0.0.1', port: node.port};
+	const {signal} = new AbortController();
+	t.like(await askAddress(peer, {asker: uuidOf(3), timeoutMs: 30_000, signal}), {
+		report: {members: [members[1]]},
+	});
 });
 
 test('what plugins say and which paths they are for is told to root alone', async t => {

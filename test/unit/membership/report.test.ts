@@ -4,6 +4,7 @@ import {
 	MAX_REPORT_BYTES,
 	parseReport,
 	reportForAll,
+	reportForMember,
 	type StatusReport,
 } from '../../../src/membership/report.ts';
 import {bytesOf, filesystemOf, reportOf, setOf, uuidOf} from '../../support/sets.ts';
@@ -77,6 +78,13 @@ test('any single value replaced by anything: a report or a problem, never an exc
 		}),
 		{numRuns: 300},
 	);
+});
+
+test('the report for a member names that one; for a stranger, one of the others', t => {
+	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
+	t.deepEqual(reportForMember({...report, members}, uuidOf(3)), {...report, members: [members[1]]});
+	t.deepEqual(reportForMember({...report, members}, uuidOf(9)).members, [members[0]]);
+	t.deepEqual(reportForMember({...report, members: []}, uuidOf(9)).members, []);
 });
 
 test('the report for everybody tells of plugins only how they fare', t => {
