@@ -2,14 +2,16 @@
  * `npm run bench:nodes`: what a node costs at rest, and how fast all of them see a new file and follow a change of the server set, in
  * clusters of several sizes. The first three nodes are config servers.
  */
-import {readdirSync, readFileSync, readlinkSync, writeFileSync} from 'node:fs';
+import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
+import {constants, setPriority} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
 import {Cluster, config, ROOT, untilSentinel} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {processorMs, rssMib} from './process-figures.ts';
+import {readOrNothing} from '../src/posix/process-status.ts';
+import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 import {median} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--write]
@@ -26,39 +28,9 @@ const SERVERS = 3;
 const SETTLE_MS = 45_000;
 /** For each node that has just been started. */
 const CALM_MS = 500;
+const CHANGE_LIMIT_MS = 300_000;
 /** From this size on something stands in for glusterd, which would cost more than all that is measured. */
 const MANY = 16;
-
-/** Argument of a process → the program that the table names. */
-const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
-	[/hekafsd\.js|launcher-process\.js/, 'hekafsd'],
-	[/--process-name brick/, 'brick'],
-	[/--process-name fuse/, 'private mount'],
-];
-
-interface Process {
-	readonly pid: number;
-	readonly program: string;
-}
-
-/** The processes of a host that count. */
-const processesOf = (host: Host): readonly Process[] => {
-	const own = readlinkSync(`/proc/${host.namespaces.initPid}/ns/pid`);
-	return readdirSync('/proc').flatMap(name => {
-		try {
-			if (!/^\d+$/.test(name) || readlinkSync(`/proc/${name}/ns/pid`) !== own) return [];
-			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
-			const program = PROGRAMS.find(([pattern]) => pattern.test(command))?.[1];
-			return program === undefined ? [] : [{pid: Number(name), program}];
-		} catch {
-			// It has ended.
-			return [];
-		}
-	});
-};
-
-const sum = (processes: readonly Process[], program: string, of: (pid: number) => number): number =>
-	processes.filter(each => each.program === program).reduce((total, {pid}) => total + of(pid), 0);
 
 /** Milliseconds of processor time a second, and memory in MiB, of one host. */
 interface Cost {
@@ -86,7 +58,7 @@ const measure = async (
 	const processes = hosts.map(processesOf);
 	const timesOf = (): ReadonlyArray<readonly number[]> =>
 		processes.map(each =>
-			['hekafsd', 'private mount', 'brick'].map(program => sum(each, program, processorMs)),
+			['hekafsd', 'private mount', 'brick'].map(program => ofProgram(each, program, processorMs)),
 		);
 	const before = timesOf();
 	const machine = machineTimes();
@@ -96,7 +68,12 @@ const measure = async (
 	const {all, idle} = machineTimes();
 	const costs = timesOf().map((times, host) => {
 		const [daemon, mount, brick] = times.map((ms, i) => (ms - before[host]![i]!) / elapsedS);
-		return {daemon: daemon!, mount: mount!, brick: brick!, mib: sum(processes[host]!, 'hekafsd', rssMib)};
+		return {
+			daemon: daemon!,
+			mount: mount!,
+			brick: brick!,
+			mib: ofProgram(processes[host]!, 'hekafsd', rssMib),
+		};
 	});
 	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
 };
@@ -108,18 +85,22 @@ first = read()
 print('ready', flush=True)
 while not os.path.exists('${ROOT}/new-file'): time.sleep(0.1)
 print('seen', time.time(), flush=True)
-while read() == first: time.sleep(0.1)
+while read() == first: time.sleep(0.5)
 print('followed', time.time(), flush=True)`;
 
-/** Replaces a file again and again; when it is ended, prints the longest time between two successes in seconds. */
+/**
+ * Writes to one open file again and again; when it is ended, prints the longest time between two successes in seconds. Other nodes seldom
+ * hear of that. Each would copy a file that is replaced, and fifty of them keep two processors busy with it.
+ */
 const WRITER = `import os, signal, sys, time
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
+file = os.open('${ROOT}/written', os.O_WRONLY | os.O_CREAT)
 longest, last = 0, time.time()
+print('ready', flush=True)
 while not ended:
     try:
-        with open('${ROOT}/.written', 'w') as file: file.write('x')
-        os.rename('${ROOT}/.written', '${ROOT}/written')
+        os.pwrite(file, b'x', 0)
         now = time.time()
         longest, last = max(longest, now - last), now
     except OSError as error: print(error, flush=True)
@@ -133,7 +114,23 @@ interface Pace {
 	readonly followedMs: number;
 	/** The longest pause of a writer meanwhile. */
 	readonly pauseMs: number;
+	/** The processor time of an ordinary node's hekafsd, and of the programs that it has run, until all are healthy again. */
+	readonly workMs: number;
 }
+
+/** Real config servers have processors of their own. Here they would wait behind all other nodes, until a change is undone for that. */
+const yieldToServers = (hosts: readonly Host[]): void => {
+	const {PRIORITY_LOW} = constants.priority;
+	// The kernel shares the processors among sessions first (sched(7), "The autogroup feature").
+	const groupOf = (pid: number | 'self'): string => readOrNothing(`/proc/${pid}/autogroup`);
+	for (const {pid} of hosts.slice(SERVERS).flatMap(processesOf))
+		try {
+			if (groupOf(pid) !== groupOf('self')) writeFileSync(`/proc/${pid}/autogroup`, String(PRIORITY_LOW));
+			for (const thread of readdirSync(`/proc/${pid}/task`)) setPriority(Number(thread), PRIORITY_LOW);
+		} catch {
+			// It has ended.
+		}
+};
 
 /** Makes a file, and has the last config server leave, on all nodes at once. */
 const follow = async (hosts: readonly Host[]): Promise<Pace> => {
@@ -149,17 +146,24 @@ const follow = async (hosts: readonly Host[]): Promise<Pace> => {
 	await hosts[0]!.shell(`echo >${ROOT}/new-file`);
 	const seenMs = (await latest('seen')) - madeMs;
 	const writer = await hosts.at(-1)!.spawn(['python3', '-c', WRITER]);
+	await writer.waitForOutput(/ready/);
+	const workOf = (): readonly number[] =>
+		hosts.slice(SERVERS).map(host => ofProgram(processesOf(host), 'hekafsd', processorMs));
+	const before = workOf();
 	const beganMs = Date.now();
-	await config(hosts[SERVERS - 1]!, 'retire');
+	const {exitCode, stderr} = await hosts[SERVERS - 1]!.hfs(['retire'], {timeoutMs: CHANGE_LIMIT_MS});
+	if (exitCode !== 0) throw new Error(`hfs_config retire: ${stderr}`);
 	const followedMs = (await latest('followed')) - beganMs;
 	writer.signal('SIGTERM');
 	const [, longest] = await writer.waitForOutput(/longest (\S+)/);
-	return {seenMs, followedMs, pauseMs: Number(longest) * 1000};
+	for (const host of hosts) await untilSentinel(host, 'healthy', true);
+	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
+	return {seenMs, followedMs, pauseMs: Number(longest) * 1000, workMs};
 };
 
 const HEADER = [
-	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | the machine is busy | all see a new file | all follow a change of the set | a writer pauses |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change |',
+	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
 ];
 
 const row = (count: number, {costs, busy}: Awaited<ReturnType<typeof measure>>, pace: Pace): string => {
@@ -177,6 +181,7 @@ const row = (count: number, {costs, busy}: Awaited<ReturnType<typeof measure>>, 
 		seconds(pace.seenMs),
 		seconds(pace.followedMs),
 		seconds(pace.pauseMs),
+		seconds(pace.workMs),
 	];
 	return `| ${[count, ...cells].join(' | ')} |`;
 };
@@ -199,10 +204,17 @@ else {
 		const {hosts} = cluster.lab;
 		// All have just started on one machine: until they rest, some answer too late to found a filesystem with them.
 		await delay(count * CALM_MS);
-		for (const host of hosts.slice(0, SERVERS)) await config(host, 'serve');
-		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		for (const server of hosts.slice(0, SERVERS)) {
+			await config(server, 'serve');
+			// While all nodes follow on these few processors, a server may answer too late for the next change.
+			for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		}
 		await delay(SETTLE_MS);
 		const rest = await measure(hosts, Number(values.seconds));
+		process.stderr.write(
+			`${count} nodes at rest: the machine is busy for ${(rest.busy * 100).toFixed(0)} %\n`,
+		);
+		yieldToServers(hosts);
 		rows.push(row(count, rest, await follow(hosts)));
 		process.stdout.write(`${rows.at(-1)}\n`);
 	}

@@ -1,5 +1,6 @@
 /** Memory and processor time of a process, from /proc. */
-import {readFileSync} from 'node:fs';
+import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
+import {type Host} from '../native-tests/support/lab-host.ts';
 
 /** Resident memory in MiB (`VmRSS`). @throws Error when the process has ended */
 export const rssMib = (pid: number): number => {
@@ -18,3 +19,40 @@ export const processorMs = (pid: number): number => {
 	const ticks = fields.slice(11, 15).reduce((total, field) => total + Number(field), 0);
 	return (ticks * 1000) / TICKS_PER_S;
 };
+
+/** Argument of a process → the program that the table names. */
+const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
+	[/hekafsd\.js|launcher-process\.js/, 'hekafsd'],
+	[/--process-name brick/, 'brick'],
+	[/--process-name fuse/, 'private mount'],
+];
+
+interface Process {
+	readonly pid: number;
+	readonly program: string;
+}
+
+/** The processes of a host that count. */
+export const processesOf = (host: Host): readonly Process[] => {
+	const own = readlinkSync(`/proc/${host.namespaces.initPid}/ns/pid`);
+	return readdirSync('/proc').flatMap(name => {
+		try {
+			if (!/^\d+$/.test(name) || readlinkSync(`/proc/${name}/ns/pid`) !== own) return [];
+			// It has the memory of hekafsd, which would count twice.
+			if (readFileSync(`/proc/${name}/comm`, 'latin1') === 'hekafsd-anchor\n') return [];
+			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
+			const program = PROGRAMS.find(([pattern]) => pattern.test(command))?.[1];
+			return program === undefined ? [] : [{pid: Number(name), program}];
+		} catch {
+			// It has ended.
+			return [];
+		}
+	});
+};
+
+/** The sum of a figure over the processes of one program. */
+export const ofProgram = (
+	processes: readonly Process[],
+	program: string,
+	of: (pid: number) => number,
+): number => processes.filter(each => each.program === program).reduce((total, {pid}) => total + of(pid), 0);
