@@ -104,6 +104,7 @@ for (const path of DOCUMENTS) {
 const RUN_OTHERWISE: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts; run-tests runs this test',
 	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/long/bench.test.ts',
+	'docs/BENCHMARKS.md, Many files': 'by hand: it takes minutes, and what it measures is no promise',
 	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
 		'by hand: it takes minutes, and what it measures is no promise',
 	'docs/CONFORMANCE.md, pjdfstest': 'its code is fetched from elsewhere; by hand, as the table tells',
