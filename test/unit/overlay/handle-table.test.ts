@@ -1,7 +1,12 @@
 /** Open handles: numbers, pins, owners, texts, what happens to old descriptors. */
 import fs from 'node:fs';
 import test from 'ava';
-import {createHandleCells, type HandleBuffers, type NewHandle} from '../../../src/overlay/handle-layout.ts';
+import {
+	SLOT_BITS,
+	createHandleCells,
+	type HandleBuffers,
+	type NewHandle,
+} from '../../../src/overlay/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/slab.ts';
@@ -46,9 +51,10 @@ test('a full table leaves the descriptor to the caller', t => {
 
 test('numbers that nobody was given are no handles', t => {
 	const table = createTable();
-	table.open(file(1));
-	for (const fh of [0, 1, 2, 63, 64, 65, 0x7fff_ffff, 0x0002_0001])
-		t.is(table.pin(fh), undefined, String(fh));
+	const given = table.open(file(1));
+	// The last one has the slot of the given number, and another sequence number.
+	const others = [0, 1, 2, 63, 64, 65, 0x7fff_ffff, given ^ (1 << SLOT_BITS)].filter(fh => fh !== given);
+	for (const fh of others) t.is(table.pin(fh), undefined, String(fh));
 });
 
 test('finds open files of a node and locks of an owner', t => {
