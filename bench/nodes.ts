@@ -2,15 +2,13 @@
  * `npm run bench:nodes`: what a node costs at rest, and how fast all of them see a new file and follow a change of the server set, in
  * clusters of several sizes. The first three nodes are config servers.
  */
-import {readdirSync, readFileSync, writeFileSync} from 'node:fs';
-import {constants, setPriority} from 'node:os';
+import {readFileSync, writeFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
 import {Cluster, config, ROOT, untilSentinel} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {readOrNothing} from '../src/posix/process-status.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 import {median} from './summary.ts';
 
@@ -85,7 +83,7 @@ first = read()
 print('ready', flush=True)
 while not os.path.exists('${ROOT}/new-file'): time.sleep(0.1)
 print('seen', time.time(), flush=True)
-while read() == first: time.sleep(0.5)
+while read() == first: time.sleep(0.1)
 print('followed', time.time(), flush=True)`;
 
 /**
@@ -117,20 +115,6 @@ interface Pace {
 	/** The processor time of an ordinary node's hekafsd, and of the programs that it has run, until all are healthy again. */
 	readonly workMs: number;
 }
-
-/** Real config servers have processors of their own. Here they would wait behind all other nodes, until a change is undone for that. */
-const yieldToServers = (hosts: readonly Host[]): void => {
-	const {PRIORITY_LOW} = constants.priority;
-	// The kernel shares the processors among sessions first (sched(7), "The autogroup feature").
-	const groupOf = (pid: number | 'self'): string => readOrNothing(`/proc/${pid}/autogroup`);
-	for (const {pid} of hosts.slice(SERVERS).flatMap(processesOf))
-		try {
-			if (groupOf(pid) !== groupOf('self')) writeFileSync(`/proc/${pid}/autogroup`, String(PRIORITY_LOW));
-			for (const thread of readdirSync(`/proc/${pid}/task`)) setPriority(Number(thread), PRIORITY_LOW);
-		} catch {
-			// It has ended.
-		}
-};
 
 /** Makes a file, and has the last config server leave, on all nodes at once. */
 const follow = async (hosts: readonly Host[]): Promise<Pace> => {
@@ -214,7 +198,6 @@ else {
 		process.stderr.write(
 			`${count} nodes at rest: the machine is busy for ${(rest.busy * 100).toFixed(0)} %\n`,
 		);
-		yieldToServers(hosts);
 		rows.push(row(count, rest, await follow(hosts)));
 		process.stdout.write(`${rows.at(-1)}\n`);
 	}
