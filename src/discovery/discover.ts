@@ -87,7 +87,8 @@ export const discover = async (
 	const others = known.map(({uuid}) => uuid);
 	const chosen = whom?.(others);
 	const asked = known.filter(({uuid}) => chosen?.has(uuid) !== false);
-	const timeoutMs = Math.max(ASK_TIMEOUT_MS, asked.length * ASK_EACH_MS);
+	// Not in the rounds of the loop: a node that is off would hold up each start, and the news of a change, for that long.
+	const timeoutMs = Math.max(ASK_TIMEOUT_MS, whom === undefined ? asked.length * ASK_EACH_MS : 0);
 	const answers = await Promise.all(
 		asked.map(async peer => {
 			const answer = await ask(peer, {timeoutMs, asker: self, signal});

@@ -49,18 +49,27 @@ test('members and what each of them says; never oneself', async t => {
 	);
 });
 
-test('the more nodes are asked at once, the longer each may take', async t => {
-	const limitOf = async (others: number): Promise<number | undefined> => {
+test('the more nodes a command asks, the longer each may take; the rounds of the loop stay short', async t => {
+	const limitOf = async (others: number, whom?: DiscoverOptions['whom']): Promise<number | undefined> => {
 		let limit: number | undefined;
 		const ask: DiscoverOptions['ask'] = async (_peer, {timeoutMs}) => {
 			limit = timeoutMs;
 			return Promise.resolve(silent);
 		};
 		const members = xml(...Array.from({length: others}, (_, i) => i + 2));
-		await discover({...optionsOf(members, () => silent), ask}, {signal});
+		await discover({...optionsOf(members, () => silent), ask, whom}, {signal});
 		return limit;
 	};
 	t.deepEqual([await limitOf(3), await limitOf(50)], [2000, 10_000]);
+	t.is(await limitOf(50, all => new Set(all)), 2000);
+});
+
+test('a node names itself when it asks, so that the answer is short', async t => {
+	const ask: DiscoverOptions['ask'] = async (_peer, {asker}) => {
+		t.is(asker, uuidOf(1));
+		return Promise.resolve(silent);
+	};
+	await discover({...optionsOf(xml(2), () => silent), ask}, {signal});
 });
 
 test('all at once: one that takes its time holds nobody up', async t => {
