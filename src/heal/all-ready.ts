@@ -60,10 +60,10 @@ export class AllReady {
 
 	/** For another node. All who come while one round is under way share the next: an answer is never older than its question. */
 	async requireForOther(set: ServerSet): Promise<void> {
-		await requireReady(this.#node);
 		if (this.#next === undefined) {
 			this.#next = this.#round.then(async () => {
 				this.#next = undefined;
+				await requireReady(this.#node);
 				await this.#askAll(set);
 			});
 			this.#round = this.#next.catch(() => undefined);

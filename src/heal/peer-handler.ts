@@ -6,7 +6,7 @@ import {KEEP_ONE} from '../membership/reasons.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Answer, type Ask} from '../membership/vote.ts';
 import {adopt} from './adopt.ts';
-import {AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
+import {type AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
 import {type Node} from './node.ts';
 import {type Question, type Reply} from './ports.ts';
 import {exportsNow, fence, noBrick, prepare, startChanged, startServing} from './serving.ts';
@@ -50,12 +50,12 @@ const mayServe = ({asked, heardEpoch, state}: Node): boolean =>
 export class PeerHandler {
 	readonly #node: Node;
 	readonly #nudge: () => void;
-	readonly #all: AllReady;
+	readonly #allReady: AllReady;
 
-	constructor(node: Node, nudge: () => void, all = new AllReady(node, () => [])) {
-		this.#all = all;
+	constructor(node: Node, nudge: () => void, allReady: AllReady) {
 		this.#node = node;
 		this.#nudge = nudge;
+		this.#allReady = allReady;
 	}
 
 	async announce({set}: Request): Promise<Record<string, never>> {
@@ -74,7 +74,7 @@ export class PeerHandler {
 
 	async locks({set, forAll}: Request): Promise<Record<string, never>> {
 		requireOurs(this.#node, set);
-		await (forAll === true ? this.#all.requireForOther(set) : requireReady(this.#node));
+		await (forAll === true ? this.#allReady.requireForOther(set) : requireReady(this.#node));
 		return {};
 	}
 

@@ -1,4 +1,5 @@
 /** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
+import {AllReady} from '../../src/heal/all-ready.ts';
 import {Changes, type Findings} from '../../src/heal/changes.ts';
 import {areHealthy, type Knowledge} from '../../src/heal/knowledge.ts';
 import {Loop} from '../../src/heal/loop.ts';
@@ -124,7 +125,7 @@ export class Daemon {
 			after: (ms, action) => this.after(ms, action),
 			afterAbout: (ms, action) => this.after(ms, action),
 		});
-		this.peers = new PeerHandler(this.node, () => this.loop.nudge());
+		this.peers = new PeerHandler(this.node, () => this.loop.nudge(), new AllReady(this.node, () => []));
 		this.loop = new Loop({
 			node: this.node,
 			knowledge: () => this.#knowledge(),

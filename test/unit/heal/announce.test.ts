@@ -1,5 +1,6 @@
 /** Before writers wait for a change, all nodes make ready for it; who does not answer holds nobody up for long. */
 import test from 'ava';
+import {AllReady} from '../../../src/heal/all-ready.ts';
 import {type ChangeContext, runStep} from '../../../src/heal/steps.ts';
 import {type Node} from '../../../src/heal/node.ts';
 import {PeerHandler} from '../../../src/heal/peer-handler.ts';
@@ -8,13 +9,16 @@ import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
+const handlerOf = (node: Node): PeerHandler =>
+	new PeerHandler(node, () => undefined, new AllReady(node, () => []));
+
 test('this node and the others are ready before the next step; one that hangs is waited for 5 s', async t => {
 	const clock = new FakeClock();
 	const ready: number[] = [];
 	// The cast: a whole node has forty parts, this step calls these two.
 	const nodeOf = (n: number, ports: object = {}): Node =>
 		({ports, makeReady: async () => Promise.resolve(void ready.push(n))}) as unknown as Node;
-	const member = new PeerHandler(nodeOf(2), () => undefined);
+	const member = handlerOf(nodeOf(2));
 	const post = async (peer: NodeUuid, {set}: PeerRequest): Promise<unknown> =>
 		peer === uuidOf(2) ? member.announce({set, reason: ''}) : new Promise(() => undefined);
 	const node = nodeOf(1, {now: clock.now, after: clock.after, peers: {post}});
@@ -47,7 +51,7 @@ test('while the server set changes no lock is taken anew: a brick that stops at 
 	const locks = async (changing: boolean): Promise<unknown> => {
 		// The cast: as above; the request reads only these.
 		const node = {self: uuidOf(2), changing, ports: {overlay}} as unknown as Node;
-		return new PeerHandler(node, () => undefined).locks({set: setOf(2, [1, 2]), reason: ''});
+		return handlerOf(node).locks({set: setOf(2, [1, 2]), reason: ''});
 	};
 	await t.throwsAsync(async () => locks(true), {code: 'HEKAFS_BUSY'});
 	t.is(taken, 0);

@@ -7,7 +7,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {askAddress} from '../../../src/discovery/peer-http.ts';
 import {HekafsError} from '../../../src/errors.ts';
-import {postSigned} from '../../../src/http/peer-client.ts';
+import {peerPort, postSigned} from '../../../src/http/peer-client.ts';
 import {parseAnswer, parseBlames, PEER_PATHS} from '../../../src/http/peer-requests.ts';
 import {nextEpoch} from '../../../src/membership/ids.ts';
 import {sentinelTexts} from '../../../src/membership/report-text.ts';
@@ -51,6 +51,16 @@ test('a node that asks is told of one member, however many there are', async t =
 	t.like(await askAddress(peer, {asker: uuidOf(3), timeoutMs: 30_000, signal}), {
 		report: {members: [members[1]]},
 	});
+});
+
+test('a question for the locks of all nodes arrives as one', async t => {
+	await using node = await startNode();
+	await peerPort(() => ['127.0.0.1'], node.port, NODE_B).post(
+		NODE_A,
+		{kind: 'locks', set: SET, forAll: true},
+		SECRET,
+	);
+	t.like(node.calls[0], {name: 'locks', request: {forAll: true}});
 });
 
 test('what plugins say and which paths they are for is told to root alone', async t => {
