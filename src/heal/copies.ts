@@ -78,7 +78,7 @@ export class KeptCopies {
 	}
 
 	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */
-	turn(agreed: boolean, nodes = 1): void {
+	turn(agreed: boolean, nodes: number): void {
 		this.#copies.nodes = nodes;
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;

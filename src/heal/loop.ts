@@ -270,7 +270,7 @@ export class Loop {
 		const set = current?.set;
 		if (set === undefined || this.#decision.verdict !== 'agreed') return;
 		// The config servers count for everybody. A count by each node would cost every brick a client for each node.
-		if (this.#heals.isAtRest && this.#options.knowledge().isHealed === true) return;
+		if (this.#heals.isAtRest && this.#options.knowledge().areServersHealthy === true) return;
 		const count = async (counted: typeof set): Promise<Heals> => ports.bricks.countHeals(counted);
 		const changed = await this.#heals.turn(() => ports.now(), set, count);
 		if (changed) this.nudge();

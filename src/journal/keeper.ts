@@ -158,7 +158,10 @@ export class JournalKeeper {
 		const first = batch[0]!.counter;
 		// The killed run goes on with its last records; it was cut off after them.
 		if (this.#last === undefined) this.#cleanly ||= first <= this.#o.start;
-		else if (this.#isNextRun(this.#last, first)) [this.#segment, this.#cleanly] = [undefined, false];
+		else if (this.#isNextRun(this.#last, first)) {
+			this.#segment = undefined;
+			this.#cleanly = false;
+		}
 		const segment = await this.#openSegment(files, first);
 		const seen = this.#o.seen();
 		const payloads: Buffer[] = [];

@@ -322,7 +322,7 @@ export class Daemon {
 			),
 			hints: [],
 			detached: false,
-			isHealed: areHealthy(this.node.state?.set.servers ?? [], answers),
+			areServersHealthy: areHealthy(this.node.state?.set.servers ?? [], answers),
 			bricksDown: new Map(),
 		};
 	}
