@@ -210,14 +210,13 @@ def awaited(directory, other, rounds):
     threads = [threading.Thread(target=look) for _ in range(2)]
     for thread in threads:
         thread.start()
-    for n in range(rounds):
-        try:
+    try:
+        for n in range(rounds):
+            wanted[0] = n
             os.mkdir(os.path.join(directory, f'awaited{n}'))
-        except OSError as error:
-            errors.append(errno.errorcode[error.errno])
-        wanted[0] = rounds if errors else n + 1
-        if errors:
-            break
+    except OSError as error:
+        errors.append(errno.errorcode[error.errno])
+    wanted[0] = rounds
     for thread in threads:
         thread.join()
     print(json.dumps(errors))

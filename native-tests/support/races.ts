@@ -46,6 +46,12 @@ const together = async (nodes: readonly Node[], kind: string, count: number): Pr
 	);
 };
 
+/** Runs one kind that uses both nodes' ways to the directory. @returns what it printed */
+const throughBoth = async (kind: string, one: Node, two: Node, rounds: number): Promise<unknown> =>
+	JSON.parse(
+		await runOrThrow(one.prefix, client(one, kind, two.directory, String(rounds)), {timeoutMs: TIMEOUT_MS}),
+	);
+
 const shell = async (node: Node, script: string): Promise<string> =>
 	runOrThrow(node.prefix, ['sh', '-c', script, 'sh', node.directory], {timeoutMs: TIMEOUT_MS});
 
@@ -148,8 +154,7 @@ export const checkAwaited = async (
 	two: Node,
 	rounds: number,
 ): Promise<void> => {
-	const args = client(one, 'awaited', two.directory, String(rounds));
-	t.deepEqual(JSON.parse(await runOrThrow(one.prefix, args, {timeoutMs: TIMEOUT_MS})), []);
+	t.deepEqual(await throughBoth('awaited', one, two, rounds), []);
 };
 
 /** Who gets a lock finds under a name what the other node has given it a moment before, although he has just seen something else there. */
@@ -159,9 +164,7 @@ export const checkNewest = async (
 	two: Node,
 	rounds: number,
 ): Promise<void> => {
-	const args = client(one, 'newest', two.directory, String(rounds));
-	const missed = await runOrThrow(one.prefix, args, {timeoutMs: TIMEOUT_MS});
-	t.deepEqual(JSON.parse(missed), {flock: 0, mkdir: 0});
+	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0});
 };
 
 /** Who writes to a name anew does not empty the file that had it a moment before and that the other node has renamed, as a backup. */
@@ -171,8 +174,7 @@ export const checkBackups = async (
 	two: Node,
 	rounds: number,
 ): Promise<void> => {
-	const args = client(one, 'backup', two.directory, String(rounds));
-	t.deepEqual(JSON.parse(await runOrThrow(one.prefix, args, {timeoutMs: TIMEOUT_MS})), {emptied: 0});
+	t.deepEqual(await throughBoth('backup', one, two, rounds), {emptied: 0});
 };
 
 /** Who does something with a name that the other node has changed since he looked is told the truth, and sees it. */
@@ -211,10 +213,7 @@ const staying = async (
 
 /** Who has a shared lock and wants an exclusive one lets go of the first: else two of them would wait for each other for ever. */
 export const checkUpgrades = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
-	const output = await runOrThrow(one.prefix, client(one, 'upgrade', two.directory, '3'), {
-		timeoutMs: TIMEOUT_MS,
-	});
-	t.deepEqual(JSON.parse(output), {stuck: 0});
+	t.deepEqual(await throughBoth('upgrade', one, two, 3), {stuck: 0});
 };
 
 /** Locks of one node hold on the other, end with their holder, and who waits for them can be interrupted. */
