@@ -129,8 +129,6 @@ const ownShareOf = (node: NodeUuid): number => Number.parseInt(node.slice(-2), 1
 /** How long, and how often, the acting node tries to settle a change that has failed. */
 const SETTLE_LIMIT_MS = 10_000;
 const SETTLE_POLL_MS = 500;
-/** How long a change waits at its end for a new count of the heals, so that `status` does not say `degraded`. */
-const COUNT_LIMIT_MS = 6000;
 
 /** A join returns when the new server holds everything, or after this. */
 const FILL_LIMIT_MS = 30 * 60_000;
@@ -322,8 +320,9 @@ export class Changes {
 		return whileBusy(node, asker, async () => {
 			await this.atRest(asker.progress);
 			const plan = await node.exclusive(TURN_WAIT_MS, async () => this.#attempt(asker, planner));
+			// Otherwise `status` would say `degraded` right after a change that went well.
 			loop.recount();
-			await loop.untilCounted(COUNT_LIMIT_MS);
+			await loop.untilCounted();
 			return plan;
 		});
 	}

@@ -16,7 +16,7 @@ const QUIET_INTERVAL_MS = 30_000;
 const COUNTING_SHARE = 4;
 /** The longest rest between two counts while something is pending. */
 const LONGEST_REST_MS = 5000;
-/** How long a write under way may count as pending; two counts after it find nothing. */
+/** How long an entry may count as pending that needs no heal: a write under way, or what a retired server was blamed for. */
 const PASSING_MS = 10_000;
 /** Consecutive counts that must agree before the answer changes between "nothing" and "something" without an event. */
 const AGREEING_COUNTS = 2;
@@ -43,6 +43,8 @@ export const isClean = ({pending, splitBrain, unreachable}: Heals): boolean =>
 
 export class HealCounter {
 	#last: Heals | undefined;
+	/** When the count of `#last` began. */
+	#lastBeganAtMs = 0;
 	#nextAtMs = 0;
 	/** The rest after the last count while a server is away. */
 	#awayRestMs = 0;
@@ -82,13 +84,15 @@ export class HealCounter {
 	}
 
 	/**
-	 * Whether the result can be relied on.
-	 * @param waitedMs how long the caller has waited: pending entries may be writes under way
+	 * Whether the result can be relied on. Pending entries are believed only from a count that began after they had time to pass: on a
+	 * busy machine the last count may be many seconds old.
+	 * @param sinceMs when the caller began to wait
 	 */
-	isKnown(waitedMs: number): boolean {
+	isKnown(sinceMs: number): boolean {
 		const heals = this.#settled;
 		if (heals === undefined) return false;
-		return waitedMs >= PASSING_MS || heals.pending === 0 || heals.splitBrain > 0 || heals.unreachable > 0;
+		if (heals.pending === 0 || heals.splitBrain > 0 || heals.unreachable > 0) return true;
+		return heals === this.#last && this.#lastBeganAtMs - sinceMs >= PASSING_MS;
 	}
 
 	/** Whether nothing was pending, and nothing has happened since: the next count is only a routine one. */
@@ -129,6 +133,7 @@ export class HealCounter {
 		this.#zeros = clean ? this.#zeros + 1 : 0;
 		this.#nonZeros = clean ? 0 : this.#nonZeros + 1;
 		this.#last = heals;
+		this.#lastBeganAtMs = nowMs - tookMs;
 		const settle = clean
 			? this.#zeros >= AGREEING_COUNTS || this.#settled?.pending === 0
 			: this.#nonZeros >= AGREEING_COUNTS && !this.#isOnlyLate(heals);

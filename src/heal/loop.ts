@@ -27,6 +27,8 @@ const TURN_MS = 500;
 const CALM_TURN_MS = 1000;
 /** How long the loop waits after a correction that failed. */
 const RETRY_MS = 2000;
+/** How long, and how often, a command that reports the state looks for a count of the heals. */
+const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
 /** A timer may fire this much too early by the clock of `Ports.now`. */
 const TIMER_EARLY_MS = 20;
@@ -163,18 +165,18 @@ export class Loop {
 	}
 
 	/**
-	 * Takes turns until the heals are known, or for `limitMs`.
+	 * Takes turns until the heals are known, or for COUNT_LIMIT_MS.
 	 * @returns the decision made with them
 	 */
-	async untilCounted(limitMs: number): Promise<Decision> {
+	async untilCounted(): Promise<Decision> {
 		const {node} = this.#options;
-		const deadline = node.ports.now() + limitMs;
+		const sinceMs = node.ports.now();
 		for (;;) {
 			// If the count ends during the turn, the decision of that turn has not used it.
-			const isKnown = this.#heals.isKnown(node.ports.now() - deadline + limitMs);
+			const isKnown = this.#heals.isKnown(sinceMs);
 			const decision = await this.turnNow();
 			const canBeCounted = decision.verdict === 'agreed' && node.current?.set !== undefined;
-			if (isKnown || !canBeCounted || node.ports.now() >= deadline) return decision;
+			if (isKnown || !canBeCounted || node.ports.now() - sinceMs >= COUNT_LIMIT_MS) return decision;
 			await sleep(node.ports, COUNT_POLL_MS);
 		}
 	}

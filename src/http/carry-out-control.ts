@@ -236,8 +236,6 @@ export interface Renewing {
 
 /** How long `init` waits for what this node is doing just now. */
 const INIT_WAIT_MS = 15_000;
-/** How long a command that reports the state waits for a count of the heals. */
-const COUNT_LIMIT_MS = 30_000;
 
 const HOW_TO_WATCH =
 	'it is being filled from the others and counts as a copy only then; watch it with: hfs_config status (until it is healthy)';
@@ -325,12 +323,12 @@ export class DaemonControl implements Control {
 		if (set !== undefined) await startServing(node, set);
 		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.now(keep);
 		loop.recount();
-		return this.#result(await loop.untilCounted(COUNT_LIMIT_MS));
+		return this.#result(await loop.untilCounted());
 	}
 
 	async verify({progress}: Pick<ControlContext, 'progress'>): Promise<ControlResult> {
 		await this.#atRest(progress);
-		return this.#result(await this.#o.loop.untilCounted(COUNT_LIMIT_MS));
+		return this.#result(await this.#o.loop.untilCounted());
 	}
 
 	async remount({progress}: ControlContext): Promise<ControlResult> {
@@ -345,7 +343,7 @@ export class DaemonControl implements Control {
 			});
 		progress(`mounting epoch ${set.epoch} anew`);
 		await changes.remount();
-		const {health} = await loop.untilCounted(COUNT_LIMIT_MS);
+		const {health} = await loop.untilCounted();
 		return {text: `generation ${node.current?.generation ?? 0} is in use`, health};
 	}
 

@@ -41,17 +41,42 @@ test('counts seldom while nothing happens, at once after a disturbance', async t
 
 test('who wants to rely on the answer waits for a write under way, and not for ever', async t => {
 	const counter = new HealCounter();
-	t.false(counter.isKnown(60_000));
+	t.false(counter.isKnown(-60_000));
 	counter.disturb();
 	await turn(counter, 0, busy);
 	t.deepEqual(counter.heals, busy);
 	t.false(counter.isKnown(0));
-	t.true(counter.isKnown(10_000));
+	t.true(counter.isKnown(-10_000));
 	await turn(counter, 2000, {...busy, unreachable: 1});
 	t.true(counter.isKnown(0), 'that does not pass soon');
 	await turn(counter, 4000, clean);
 	await turn(counter, 6000, clean);
 	t.true(counter.isKnown(0));
+});
+
+test('on a busy machine, pending entries are not believed from a count that began too early', async t => {
+	const counter = new HealCounter();
+	let nowMs = 0;
+	const slowly = async (atMs: number, heals: Heals): Promise<void> => {
+		nowMs = atMs;
+		await counter.turn(
+			() => nowMs,
+			SET,
+			async () => {
+				nowMs += 3000;
+				return Promise.resolve(heals);
+			},
+		);
+	};
+	counter.disturb();
+	await slowly(0, busy);
+	await slowly(8000, busy);
+	t.false(counter.isKnown(0), 'after 11 s, but begun after 8');
+	await slowly(16_000, clean);
+	t.false(counter.isKnown(0), 'the result still says pending, the last count does not');
+	await slowly(20_000, clean);
+	t.true(counter.isKnown(0));
+	t.deepEqual(counter.heals, clean);
 });
 
 test('one count of a write in flight does not unsettle a clean answer; two do', async t => {
