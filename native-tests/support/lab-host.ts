@@ -12,6 +12,17 @@ import {hfsConfigPath, repositoryPath} from './programs.ts';
 /** Directories of a host that are private and outlive a power-off. */
 const KEPT = ['var/lib/glusterd', 'var/lib/hekafs', 'var/log/glusterfs', 'var/log/hekafs', 'srv', 'mnt'];
 
+/** What `hekafs-up` or the package has made in the machine's own `/etc`, and what they change there. A host begins without it. */
+const HIDDEN = [
+	'hekafs',
+	'hekafs.conf',
+	'.git',
+	'.gitignore',
+	'etckeeper',
+	'systemd/system/hekafsd.service',
+	'systemd/system/plocate-updatedb.service.d',
+];
+
 // $1 = the host's directory on the machine, $2 = its name, $3 = the clone, the rest = KEPT. What is written elsewhere in /etc, /var/lib and
 // /var/log goes to a tmpfs, so that the machine's own directories are seen but never changed.
 const SETUP = `
@@ -22,6 +33,11 @@ sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \\([^ ]*\\) .* - fuse\\..*/\\1/p' /proc/self/
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/lock /run/gluster
 mount -t tmpfs -o mode=755 tmpfs "$directory/layers"
+# A character device 0:0 is overlayfs' whiteout. Removing would not do: the machine's /etc/hekafs is immutable.
+for name_in_etc in ${HIDDEN.join(' ')}; do
+	whiteout=$directory/layers/etc/upper/$name_in_etc
+	[ ! -e "/etc/$name_in_etc" ] || { mkdir -p "$(dirname "$whiteout")"; mknod "$whiteout" c 0 0; }
+done
 for top in etc var/lib var/log; do
 	mkdir -p "$directory/layers/$top/upper" "$directory/layers/$top/work"
 	mount -t overlay -o "lowerdir=/$top,upperdir=$directory/layers/$top/upper,workdir=$directory/layers/$top/work" overlay "/$top"
