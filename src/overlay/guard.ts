@@ -108,12 +108,17 @@ export class Guard {
 		return this.#gate.wholeAtS;
 	}
 
+	/** The answer to a change that is not admitted. EROFS promises that nothing was changed, which a killed process may have done. */
+	get #refusal(): number {
+		return this.isRepeated() ? -EIO : -EROFS;
+	}
+
 	/**
 	 * Runs a mutation in the generation for which the gate is open, which must be the current one (P1); -EROFS if not admitted.
 	 * @param inspect says whether to repeat the mutation when its answer was lost with the mount or a server; without it the error is returned
 	 */
 	mutate<T>(run: (generation: number) => T, inspect?: Inspect<T>): T | number {
-		if (this.memoryOnly) return -EROFS;
+		if (this.memoryOnly) return this.#refusal;
 		// Its answer was lost with the process that has made the first try.
 		let lost: T | number | undefined = this.isRepeated() ? -EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
@@ -126,7 +131,9 @@ export class Guard {
 				const found: Found<T> = lost === undefined ? NOT_DONE : inspect!(generation);
 				if (found === UNKNOWN) return -EIO;
 				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
-				result = found === NOT_DONE ? run(generation) : found;
+				// After ESTALE the kernel makes the system call again. That try could be refused, though this one may have been made.
+				if (found === -ESTALE && lost !== -ESTALE) result = -EIO;
+				else result = found === NOT_DONE ? run(generation) : found;
 			} finally {
 				this.#gate.leave();
 			}
@@ -217,7 +224,7 @@ export class Guard {
 	readForChange<T>(run: (generation: number) => T): T | number {
 		let result = this.read(run);
 		if (result === COPY_SERVES && this.awaitSwitch()) result = this.read(run);
-		return result === COPY_SERVES ? -EROFS : result;
+		return result === COPY_SERVES ? this.#refusal : result;
 	}
 
 	/**

@@ -404,3 +404,16 @@ test('what its client was told to have failed is not carried out later', t => {
 		-ERRNO.EINTR,
 	);
 });
+
+test('a change whose answer was lost never ends with ESTALE, after which the kernel would make it again', t => {
+	const {set, attach, guard} = setUp();
+	attach(1);
+	set('open');
+	t.is(
+		guard.mutate(
+			() => -ERRNO.ENOTCONN,
+			() => -ERRNO.ESTALE,
+		),
+		-ERRNO.EIO,
+	);
+});

@@ -4,6 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type Entry, type OpenReply} from '../../../src/fuse/filesystem.ts';
+import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
@@ -61,6 +62,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	);
 	return {
 		directory,
+		gate,
 		ops,
 		tables,
 		nodeOf: (name: string) => nodes.get(name)!,
@@ -82,6 +84,14 @@ test('a rename happens once, whether it was not done, done, or done and noted', 
 	t.deepEqual([done.names(), done.read('old')], [['old'], 'new']);
 	t.is(done.rename('new', 'old'), 0, 'noted by the call before');
 	t.deepEqual([done.names(), done.read('old')], [['old'], 'new']);
+});
+
+test('a change that may have been made is not said to be refused', t => {
+	const {gate, ops, rename} = setUp(t, {new: 'new', old: 'old'});
+	gate.set({...gate.view(), state: 'refusing'});
+	t.is(rename('new', 'old'), -ERRNO.EIO);
+	t.true(ops.isLocal(OPCODE.RENAME, ROOT_NODE, 0, cstring('new')));
+	t.is(rename('new', 'old'), -ERRNO.EIO, 'answered from memory');
 });
 
 test('an exchange of names is not repeated', t => {
