@@ -1,5 +1,6 @@
 /** What breaks on a host, and how it is mended. */
 import {setTimeout as delay} from 'node:timers/promises';
+import {SETTLED_AFTER_MS} from '../../src/daemon/anchorage.ts';
 import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {cutPower, fillDisk, makeRoom} from '../support/own-disk.ts';
@@ -58,6 +59,8 @@ export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>>
 		await daemon.exited;
 		await delay(holdMs);
 		await cluster.start(host);
+		// When three in a row die sooner, the mount is given up on purpose (daemon/given-up.test.ts).
+		await delay(SETTLED_AFTER_MS);
 	},
 	'full disk': async ({host, holdMs}) => {
 		await fillDisk(host);

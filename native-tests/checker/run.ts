@@ -26,6 +26,8 @@ const HEAD_START_MS = 15_000;
 const SETTLE_LIMIT_MS = 300_000;
 /** Of hekafsd's output, when that is not reached. */
 const LINES_SHOWN = 60;
+/** In hekafsd's output: why its users got ENOTCONN. */
+const MOUNT_LOST = /^.*(?:can't take over|the mount is given up|hekafsd before is lost).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
 const STOP_FILE = '/run/stop-checking';
 const LEDGER = '/srv/ledger';
@@ -178,6 +180,9 @@ const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked
 		run.changeSet(hosts[3]!, seed + 2),
 	]);
 	options.onEvent('nothing breaks any more');
+	for (const host of hosts)
+		for (const line of cluster.outputOf(host).match(MOUNT_LOST) ?? [])
+			options.onEvent(`${host.name}: ${line}`);
 	const mendedMs = performance.now();
 	for (const host of hosts) await untilHealthy(cluster, host);
 	const settledMs = Math.round(performance.now() - mendedMs);

@@ -33,7 +33,7 @@ import {differenceOf, FORMAT, notTakenOver, OTHER_VERSION} from './successor.ts'
 
 const ANCHOR_NAME = 'hekafsd-anchor';
 /** A hekafsd that dies sooner after a takeover may have died of a request that the next one would get, too. */
-const SETTLED_AFTER_MS = 2000;
+export const SETTLED_AFTER_MS = 2000;
 const ATTEMPTS_MAX = 3;
 /** The anchor closes descriptors of the private mount when it ends, which may take long while a server is away. */
 const END_LIMIT_MS = 2000;
