@@ -40,8 +40,11 @@ type Overlaid = Pick<
 export interface EchoOptions {
 	/** Undefined while it is not mounted. */
 	readonly overlay: () => Overlaid | undefined;
-	/** Reads what other nodes have written to their journals since, which comes to `learn`. Never rejects. */
-	readonly listen: () => Promise<void>;
+	/**
+	 * Reads what other nodes have written to their journals since, which comes to `learn`. Never rejects.
+	 * @returns false until the journals were read to their end once: so long nothing comes to `learn`
+	 */
+	readonly listen: () => Promise<boolean>;
 	/** Through which the tree can be read; undefined while it can't. */
 	readonly files: () => JournalFiles | undefined;
 	/** How long the kernel relies on what it was told: so long somebody can begin to watch a file without a question to the overlay. */
@@ -133,11 +136,13 @@ export class Echo {
 	async #turn(): Promise<void> {
 		const overlay = this.#o.overlay();
 		if (overlay === undefined) return;
-		if (this.#isWatched) await this.#o.listen();
+		const isLearning = this.#isWatched && (await this.#o.listen());
 		const nowMs = performance.now();
 		this.#usedMs = nowMs - overlay.idleForMs;
 		if (this.#isToLook(nowMs)) await this.#look(overlay);
-		if (this.#missingSinceMs !== undefined) await this.#findMissed(overlay, this.#missingSinceMs);
+		// Directories are listed only after that: a change between the listing and the first reading of the journals would be told by neither.
+		if (this.#missingSinceMs !== undefined && (isLearning || !this.#isWatched))
+			await this.#findMissed(overlay, this.#missingSinceMs);
 		const acts = await this.#reactions.newsAmong(toldOf(this.#takeConcerning(nowMs)), nowMs);
 		if (acts.length > 0) await this.#tell(overlay, acts);
 	}

@@ -229,9 +229,13 @@ export class Journal {
 		await this.#follow();
 	}
 
-	/** As `catchUp`, but reads nothing unless a node has touched the directory of journals: cheap enough for ten times a second. Never rejects. */
-	async listen(): Promise<void> {
+	/**
+	 * As `catchUp`, but reads nothing unless a node has touched the directory of journals: cheap enough for ten times a second. Never rejects.
+	 * @returns whether the journals were read to their end once, so that further records count as new
+	 */
+	async listen(): Promise<boolean> {
 		await this.#follow(true);
+		return this.#follower.isCaughtUp;
 	}
 
 	/** The mount that the journals are read through; undefined while there is none. */

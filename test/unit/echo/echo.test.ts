@@ -35,7 +35,7 @@ test('without watchers the journals are not looked at, and no process is started
 		}),
 		listen: async () => {
 			counts.listen++;
-			return Promise.resolve();
+			return Promise.resolve(true);
 		},
 		files: () => {
 			counts.files++;
@@ -77,7 +77,9 @@ test('what was missed is told once, though a directory can not be listed at firs
 	const files = new MemoryJournal();
 	// The root is listed last: nobody watches it.
 	let looks = 0;
+	let turns = 0;
 	files.entries = async path => {
+		t.true(turns >= TURNS, 'listed before the journals were read: what is changed next is never told');
 		const name = Buffer.from(path).toString();
 		if (name === 'broken') throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'EIO');
 		if (name === '' && ++looks < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
@@ -91,7 +93,6 @@ test('what was missed is told once, though a directory can not be listed at firs
 			})),
 		);
 	};
-	let turns = 0;
 	let enough = (): void => undefined;
 	const turned = new Promise<void>(resolve => (enough = resolve));
 	const echo = new Echo({
@@ -109,16 +110,16 @@ test('what was missed is told once, though a directory can not be listed at firs
 			idleForMs: Infinity,
 		}),
 		listen: async () => {
+			if (++turns === TURNS * 3) enough();
 			// As soon as it is known that somebody watches.
-			if (turns++ === 0) echo.missed(Date.now());
-			if (turns === TURNS * 2) enough();
-			return Promise.resolve();
+			if (turns === 1) echo.missed(Date.now());
+			return Promise.resolve(turns >= TURNS);
 		},
 		files: () => files,
 		keptMs: 800,
 		log: text => t.fail(text),
 	});
-	echo.start();
+	echo.start(Date.now());
 	await turned;
 	await echo.stop();
 	t.deepEqual(told, [
