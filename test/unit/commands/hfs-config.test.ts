@@ -266,10 +266,15 @@ test('status --watch shows what has changed, and survives a hekafsd that goes aw
 	health = 'refusing';
 	t.like(await next(), {health: 'refusing'});
 	await node[Symbol.asyncDispose]();
-	t.like(await next(), {error: {code: 'HEKAFS_NOT_RUNNING'}});
+	const gone = await next();
+	t.like(gone, {error: {code: 'HEKAFS_NOT_RUNNING'}});
 	child.kill('SIGINT');
 	t.deepEqual(await ended, [EXIT.down, null]);
-	t.true((await lines.next()).done, 'nothing was said twice');
+	// A look that was cut off has another message than the next one, which finds no socket.
+	const said = [JSON.stringify(gone)];
+	for await (const line of lines) said.push(line);
+	t.deepEqual(said, [...new Set(said)], 'nothing was said twice');
+	for (const line of said) t.like(JSON.parse(line), {error: {code: 'HEKAFS_NOT_RUNNING'}});
 });
 
 test('a report of another version is not shown as if it were understood', async t => {
