@@ -140,7 +140,7 @@ export class Echo {
 		const nowMs = performance.now();
 		this.#usedMs = nowMs - overlay.idleForMs;
 		if (this.#isToLook(nowMs)) await this.#look(overlay);
-		// Directories are listed only after that: a change between the listing and the first reading of the journals would be told by neither.
+		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
 		if (this.#missingSinceMs !== undefined && (isLearning || !this.#isWatched))
 			await this.#findMissed(overlay, this.#missingSinceMs);
 		const acts = await this.#reactions.newsAmong(toldOf(this.#takeConcerning(nowMs)), nowMs);
