@@ -56,7 +56,7 @@ export const handleOf = (directory: string, gfid: string): string =>
  * of that link, and leads wherever the user chose.
  * @returns undefined when the file no longer exists
  */
-const fileOf = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
+export const fileOf = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
 	const handle = handleOf(directory, gfid);
 	try {
 		const found = await lstat(handle);

@@ -68,6 +68,8 @@ export const generationDirectory = (runDirectory: string, generation: number): s
 	path.join(runDirectory, 'gen', String(generation));
 export const generationName = (generation: number): string => `gen-${generation}`;
 
+export const brickLogIn = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
+
 /** A look that takes longer than this counts as silence. */
 const LOOK_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
@@ -349,7 +351,7 @@ export class GlusterPorts implements Mounts, Bricks {
 			directory,
 			port,
 			runDirectory,
-			logFile: path.join(logDirectory, 'brick.log'),
+			logFile: brickLogIn(logDirectory),
 		};
 	}
 }

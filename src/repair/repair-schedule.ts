@@ -1,6 +1,7 @@
-/** Decides when this config server repairs split brain: soon after a sign of it, and one server at a time. */
+/** Decides when this config server repairs split brain and heals that never end: soon after a sign of it, and one server at a time. */
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
+import {BrickLog} from '../gluster/brick-log.ts';
 import {mendHalfMade, RUNNING_MIN_AGE_MS} from '../gluster/cut-changes.ts';
 import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
@@ -18,7 +19,7 @@ import {pathText} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {Quarantine, Staging} from './quarantine.ts';
-import {type GlusterPorts} from '../heal/gluster-ports.ts';
+import {brickLogIn, type GlusterPorts} from '../heal/gluster-ports.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {repeat} from '../repeat.ts';
 
@@ -40,6 +41,7 @@ export interface RepairScheduleOptions {
 	readonly node: Node;
 	readonly loop: Loop;
 	readonly port: RepairPort;
+	readonly brickLog: BrickLog;
 	readonly policy: SplitBrainPolicy;
 	readonly quarantine: Quarantine;
 	readonly mountpoint: string;
@@ -155,6 +157,7 @@ export class RepairSchedule {
 
 	async #turn(): Promise<void> {
 		await this.#o.quarantine.turn().catch(() => undefined);
+		await this.#restartIfMistaken().catch(() => undefined);
 		const set = this.#mounted();
 		const isSign = this.#areStalled() || this.#isSuspected();
 		if (set === undefined || !isSign) {
@@ -173,6 +176,18 @@ export class RepairSchedule {
 			if (problem !== this.#problem) this.#o.node.ports.log(problem);
 			this.#problem = problem;
 		});
+	}
+
+	/** Stops this node's brick when it takes a directory for a symbolic link. The loop starts it again. */
+	async #restartIfMistaken(): Promise<void> {
+		const {node, loop, brickLog} = this.#o;
+		const directory = node.state?.brick?.directory;
+		const gfid = directory === undefined ? undefined : await brickLog.mistakenDirectory(directory);
+		if (gfid === undefined || this.#mounted() === undefined) return;
+		node.ports.log(`heal: restarting this node's brick, which takes directory ${gfid} for a symbolic link`);
+		await node.withBrick(async () => node.ports.bricks.stop());
+		brickLog.skip();
+		loop.nudge();
 	}
 
 	/**
@@ -261,6 +276,7 @@ export const makeRepairSchedule = (
 		node,
 		loop,
 		port,
+		brickLog: new BrickLog(brickLogIn(config.log)),
 		policy: config.splitBrain,
 		quarantine: new Quarantine(node, staging, limits),
 	});

@@ -2,6 +2,7 @@ import test from 'ava';
 import {type Loop} from '../../../src/heal/loop.ts';
 import {type Node} from '../../../src/heal/node.ts';
 import {type Quarantine} from '../../../src/repair/quarantine.ts';
+import {BrickLog} from '../../../src/gluster/brick-log.ts';
 import {RepairSchedule} from '../../../src/repair/repair-schedule.ts';
 import {type SingleBricks} from '../../../src/repair/split-brain-repair.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
@@ -42,6 +43,7 @@ const lockedFor = (refusals: number) => {
 			unhealed: async () => Promise.resolve(['a.conf']),
 			open: async () => Promise.resolve(bricks),
 		},
+		brickLog: new BrickLog('/nonexistent'),
 		policy: 'ask',
 		// The cast: nothing is put into it.
 		quarantine: {} as unknown as Quarantine,
