@@ -1,8 +1,10 @@
 /** Each hekafsd of a cluster is replaced, by an upgrade or after a crash, and nobody notices. */
-import {config, untilSentinel} from '../support/cluster.ts';
+import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {locksPath} from '../support/programs.ts';
 import {WHILE_KILLED} from '../support/python.ts';
 import {goesOnWhile, killAndStart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 const ROUNDS = 2;
 
@@ -29,4 +31,39 @@ nativeTest(
 			},
 			WHILE_KILLED,
 		),
+);
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'kill -9 while the server set changes: files stay open, locks stay with their holders',
+	async t => {
+		await using cluster = await Cluster.serving(3, 1, {env: {HEKAFS_PAUSE_DIR: '/run/pause'}});
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		await h1.shell(`mkdir ${ROOT}/d; echo one >${ROOT}/d/f`);
+		const holder = await h3.spawn(['python3', locksPath, 'hold', `${ROOT}/d`]);
+		await holder.waitForOutput(/^held$/m);
+		const rival = await h1.spawn(['python3', locksPath, 'rival', `${ROOT}/d`]);
+		await rival.waitForOutput(/^tries$/m);
+		const script = `cd ${ROOT}/d; exec 6<f 7>>f; echo open; until test -e /run/go; do sleep 0.1; done; echo two >&7; cat <&6`;
+		const user = await h3.spawn(['sh', '-c', script]);
+		await user.waitForOutput(/^open$/m);
+		// The bricks have the name of the new set by then: the old mount can't be opened.
+		await h2.shell('mkdir /run/pause; echo before:mountMaintenance >/run/pause/at');
+		const served = config(h2, 'serve');
+		await waitFor(async () => h2.exists('/run/pause/paused'), {what: 'the change is paused'});
+		await killAndStart(cluster, h3);
+		await h2.run(['rm', '/run/pause/paused']);
+		await served;
+		for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
+		await h3.run(['touch', '/run/go']);
+		await user.exited;
+		const log = cluster.daemon(h3).output();
+		t.regex(log, /the mount of the hekafsd before is lost/);
+		t.notRegex(log, /gate refusing[^]*hekafsd: mounted /, 'health checks were answered before any decision');
+		t.notRegex(log, /a lock of \S+ is lost/);
+		t.deepEqual(
+			[user, holder, rival].map(program => program.output()),
+			['open\none\ntwo\n', 'held\n', 'tries\n'],
+		);
+	},
 );

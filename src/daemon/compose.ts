@@ -14,6 +14,7 @@ import {KeptCopies} from '../heal/copies.ts';
 import {generationDirectory, generationName, GlusterPorts} from '../heal/gluster-ports.ts';
 import {isClean} from '../heal/heal-counter.ts';
 import {Journal} from '../heal/journal.ts';
+import {keptLockCheck, type KeptLockCheck} from '../heal/lock-check.ts';
 import {Loop} from '../heal/loop.ts';
 import {LocalMount} from '../heal/mount-backing.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
@@ -184,11 +185,19 @@ const glusterOf = (
 		tls: config.backend.kind === 'gluster' ? readTls(config.tls) : undefined,
 	});
 
+/** What exists before the parts do. */
+interface Given {
+	readonly stateStore: NodeStateStore;
+	readonly slot: OverlaySlot;
+	readonly renewal: Renewing;
+	readonly lockCheck: KeptLockCheck;
+}
+
 /** Only creates objects: nothing is started, mounted or listened on. */
 const build = (
 	config: DaemonConfig,
 	self: NodeUuid,
-	{stateStore, slot, renewal}: {stateStore: NodeStateStore; slot: OverlaySlot; renewal: Renewing},
+	{stateStore, slot, renewal, lockCheck}: Given,
 ): Parts => {
 	const backend = config.backend.kind;
 	const discovery: DiscoveryLoop = new DiscoveryLoop({
@@ -211,6 +220,7 @@ const build = (
 		overlay: overlayControl(slot),
 		peers: peersAt(peer => discovery.addressesOf(peer), config.peerPort, self),
 		log,
+		lockCheck,
 		atStep: pausePoint(process.env['HEKAFS_PAUSE_DIR'], log),
 		...systemClock,
 	});
@@ -359,10 +369,12 @@ const begin = async (
 		} catch (error) {
 			log(`the mount of the hekafsd before is lost: ${describeError(error)}`);
 			node.current = undefined;
-			await current?.end();
+			// That takes seconds while users have files of it open, and health checks would wait.
+			void current?.end();
 		}
 		loop.start();
-		if (left !== undefined) await untilDecided(node);
+		// Without a mount nothing is decided before the other nodes were asked.
+		if (node.current !== undefined) await untilDecided(node);
 		overlay.goOn();
 		discovery.start(() => {
 			brickAges.learn(discovery.reports());
@@ -406,7 +418,8 @@ export const compose = async (
 	if (left === undefined) await prepareOverlayMountpoint(config.mountpoint);
 	const slot: OverlaySlot = {mounted: undefined, copies: undefined};
 	debug('node %s, %o', self, config);
-	const parts = build(config, self, {stateStore, slot, renewal});
+	const lockCheck = keptLockCheck(config.run, left !== undefined);
+	const parts = build(config, self, {stateStore, slot, renewal, lockCheck});
 	const {discovery, gluster, node, loop, reporter} = parts;
 	stack.add(() => parts.counter.undo());
 	const listen = async (): Promise<HttpServer> => {

@@ -16,6 +16,7 @@ import {
 	type PeerPort,
 	sleep,
 } from './ports.ts';
+import {type KeptLockCheck, type LockCheck} from './lock-check.ts';
 import {type Look} from './look.ts';
 import {type StateStore} from './node-state-store.ts';
 import {Switching} from './switching.ts';
@@ -27,6 +28,8 @@ export interface Ports extends Clock {
 	readonly bricks: Bricks;
 	readonly overlay: OverlayControl;
 	readonly peers: PeerPort;
+	/** Undefined where no other hekafsd takes over. */
+	readonly lockCheck?: KeptLockCheck | undefined;
 	/** One line to the log. */
 	readonly log: (text: string) => void;
 	/** Called before and after each step of a change, with `before:N`, `before:KIND` or `after:N`; only tests give one. */
@@ -86,7 +89,7 @@ export class Node {
 	/** When this node last heard that a node carries out the change that is pending here. */
 	pendingHeardAtMs: number;
 	/** The change for which writers wait or last waited, and the generation whose locks were checked when it began. */
-	#checked: {readonly to: SetId; readonly generation: number} | undefined;
+	#checked: LockCheck | undefined;
 	#queue: Promise<unknown> = Promise.resolve();
 	#bricks: Promise<unknown> = Promise.resolve();
 	#waiting = 0;
@@ -96,6 +99,7 @@ export class Node {
 		this.ports = ports;
 		this.switching = new Switching(ports);
 		this.state = ports.stateStore.read();
+		this.#checked = ports.lockCheck?.before;
 		this.pendingHeardAtMs = ports.now();
 	}
 
@@ -175,8 +179,10 @@ export class Node {
 		if (current === undefined || this.#checked?.to === setIdOf(to)) return;
 		const {overlay} = this.ports;
 		const late = async (): Promise<boolean> => sleep(this.ports, DRAIN_LIMIT_MS).then(() => false);
-		if (!overlay.hasLocks() || (await Promise.race([overlay.checkLocks(), late()])))
-			this.#checked = {to: setIdOf(to), generation: current.generation};
+		const hasLocks = overlay.hasLocks();
+		if (hasLocks && !(await Promise.race([overlay.checkLocks(), late()]))) return;
+		this.#checked = {to: setIdOf(to), generation: current.generation};
+		if (hasLocks) this.ports.lockCheck?.keep(this.#checked);
 	}
 
 	/**
