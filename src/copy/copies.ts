@@ -15,7 +15,7 @@ import {
 
 const MODULE = new URL(`snapshot-thread${extname(import.meta.url)}`, import.meta.url);
 const GIVE_POLL_MS = 2;
-/** Clocks of nodes may be 30 s apart. */
+/** A change of the server set takes less. */
 const GOES_ON_WITHIN_MS = 30_000;
 /** A thread that does not answer within this time hangs in the previous mount. */
 const HANGS_AFTER_MS = 1000;
@@ -38,17 +38,19 @@ interface CopiesOptions {
 type CopiesState = Omit<FollowerReport, 'follower'>;
 
 /**
- * Where the next follower can continue. After a long time without a look at the whole tree, as when this node was cut off, it can't: the
- * journals of other nodes cover only the last minute (src/heal/copies.ts).
+ * Where the next follower can continue. When a look at the whole tree is overdue, as when this node was cut off for long, it begins with
+ * one. In a large cluster looks are rare, so an old one may not be overdue.
  */
 export const leftOff = (
-	{copy, taken}: Pick<CopiesState, 'copy' | 'taken'>,
+	{copy, taken, lookDueMs}: Pick<CopiesState, 'copy' | 'taken' | 'lookDueMs'>,
 	filesystem: string,
 	nowMs: number,
 ): FollowerData['before'] =>
-	taken === undefined || copy?.filesystem !== filesystem || nowMs - copy.checkedMs > GOES_ON_WITHIN_MS
+	taken === undefined ||
+	copy?.filesystem !== filesystem ||
+	nowMs > Math.max(copy.checkedMs + GOES_ON_WITHIN_MS, lookDueMs)
 		? undefined
-		: {taken, checkedMs: copy.checkedMs};
+		: {taken, checkedMs: copy.checkedMs, lookDueMs};
 
 export class Copies {
 	readonly #o: CopiesOptions;
@@ -65,7 +67,14 @@ export class Copies {
 	 */
 	#ownUpTo = 0;
 	#othersUpTo = 0;
-	#state: CopiesState = {copy: undefined, problem: undefined, unreadable: 0, lookMs: 0, taken: undefined};
+	#state: CopiesState = {
+		copy: undefined,
+		problem: undefined,
+		unreadable: 0,
+		lookMs: 0,
+		lookDueMs: 0,
+		taken: undefined,
+	};
 	#queue: Promise<void> = Promise.resolve();
 
 	constructor(options: CopiesOptions) {

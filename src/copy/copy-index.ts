@@ -1,20 +1,11 @@
 /**
- * The index of a copy, as bytes: its layout, how a tree is written to it, and how files, names and attributes are found in it without
- * unpacking. Pure.
+ * The index of a copy, as bytes: its layout, and how files, names and attributes are found in it without unpacking.
  */
+import {MessageChannel} from 'node:worker_threads';
 import {crc32} from 'node:zlib';
 import {STATX} from '../posix/statx.ts';
 import {type Xattr} from '../posix/xattr.ts';
-import {
-	type Content,
-	type CopyNode,
-	type CopyTree,
-	inoOf,
-	reachable,
-	STATX_BYTES,
-	TYPE,
-	typeOf,
-} from './tree.ts';
+import {type Content, type CopyNode, STATX_BYTES, TYPE, typeOf} from './node.ts';
 
 export const MAGIC = Buffer.from('HEKACOPY');
 export const VERSION = 1;
@@ -41,7 +32,7 @@ export const HEADER_BYTES = 128;
 const FILESYSTEM_CHARS = 36;
 
 /** Byte offsets in the record of a file, behind its attributes. */
-const NODE = {
+export const NODE = {
 	contentOffset: STATX_BYTES, // f64
 	contentLength: STATX_BYTES + 8, // f64
 	crc: STATX_BYTES + 16, // u32
@@ -52,11 +43,11 @@ const NODE = {
 	xattrs: STATX_BYTES + 36, // u32: a blob, 0 for none
 	xattrsBytes: STATX_BYTES + 40, // u32
 } as const;
-const NODE_BYTES = STATX_BYTES + 48;
+export const NODE_BYTES = STATX_BYTES + 48;
 
 /** Byte offsets in the record of a name; a directory's stand together, sorted by their bytes. */
-const NAME = {node: 0, blob: 4, length: 8} as const;
-const NAME_BYTES = 12;
+export const NAME = {node: 0, blob: 4, length: 8} as const;
+export const NAME_BYTES = 12;
 
 interface Sections {
 	readonly slots: number;
@@ -66,14 +57,14 @@ interface Sections {
 }
 
 /** Where the sections begin. */
-const sectionsOf = (nodes: number, slots: number, names: number): Sections => {
+export const sectionsOf = (nodes: number, slots: number, names: number): Sections => {
 	const atNodes = HEADER_BYTES + slots * 4;
 	const atNames = atNodes + nodes * NODE_BYTES;
 	return {slots: HEADER_BYTES, nodes: atNodes, names: atNames, blobs: atNames + names * NAME_BYTES};
 };
 
 /** The first slot to look at for an inode number. */
-const slotOf = (low: number, high: number, slots: number): number =>
+export const slotOf = (low: number, high: number, slots: number): number =>
 	(Math.imul(low ^ Math.imul(high, 0x85ebca6b), 0x9e3779b1) >>> 7) & (slots - 1);
 
 /** The facts about the copy in the header. */
@@ -91,118 +82,12 @@ export interface IndexFacts {
 	readonly filesystem: string;
 }
 
-const encodeXattrs = (xattrs: readonly Xattr[]): Buffer =>
-	Buffer.concat(
-		xattrs.flatMap(({name, value}) => {
-			const lengths = Buffer.alloc(8);
-			lengths.writeUInt32LE(name.length, 0);
-			lengths.writeUInt32LE(value.length, 4);
-			return [lengths, name, value];
-		}),
-	);
-
-const BLOBS_FIRST_BYTES = 1 << 16;
-/** Byte blobs one behind the other in one buffer that grows; offset 0 stands for none. */
-class Blobs {
-	#buffer = Buffer.alloc(BLOBS_FIRST_BYTES);
-	#bytes = 1;
-
-	add(blob: Uint8Array): number {
-		const at = this.#room(blob.length);
-		this.#buffer.set(blob, at);
-		return at;
-	}
-
-	/** @param text bytes as latin1 */
-	addLatin1(text: string): number {
-		const at = this.#room(text.length);
-		this.#buffer.write(text, at, 'latin1');
-		return at;
-	}
-
-	get bytes(): Buffer {
-		return this.#buffer.subarray(0, this.#bytes);
-	}
-
-	#room(length: number): number {
-		const at = this.#bytes;
-		this.#bytes += length;
-		if (this.#bytes > this.#buffer.length)
-			this.#buffer = Buffer.concat([this.#buffer], Math.max(2 * this.#buffer.length, this.#bytes));
-		return at;
-	}
-}
-
-/** A power of two, at least twice the number of files. */
-const slotsFor = (nodes: number): number => 1 << (33 - Math.clz32(Math.max(nodes, 1) * 2 - 1) - 1);
-
-/** Encodes a tree as an index. Files that can't be reached from the root are left out. */
-export const encodeIndex = (tree: CopyTree, facts: IndexFacts): Buffer => {
-	const inos = [...reachable(tree)];
-	const places = new Map(inos.map((ino, i) => [ino, i]));
-	const slots = slotsFor(inos.length);
-	let names = 0;
-	for (const ino of inos) names += tree.nodes.get(ino)!.children?.size ?? 0;
-	const at = sectionsOf(inos.length, slots, names);
-	const blobs = new Blobs();
-	const head = Buffer.alloc(at.blobs);
-	let nextName = 0;
-	let bytes = 0;
-	for (const [i, ino] of inos.entries()) {
-		const {statx, content, target, xattrs, children} = tree.nodes.get(ino)!;
-		const node = at.nodes + i * NODE_BYTES;
-		head.set(statx, node);
-		bytes += content?.length ?? 0;
-		head.writeDoubleLE(content?.offset ?? 0, node + NODE.contentOffset);
-		head.writeDoubleLE(content?.length ?? 0, node + NODE.contentLength);
-		head.writeUInt32LE(content?.crc ?? 0, node + NODE.crc);
-		head.writeUInt32LE(target === undefined ? 0 : blobs.add(target), node + NODE.target);
-		head.writeUInt32LE(target?.length ?? 0, node + NODE.targetBytes);
-		if (xattrs.length > 0) {
-			const encoded = encodeXattrs(xattrs);
-			head.writeUInt32LE(blobs.add(encoded), node + NODE.xattrs);
-			head.writeUInt32LE(encoded.length, node + NODE.xattrsBytes);
-		}
-		head.writeUInt32LE(nextName, node + NODE.firstName);
-		let count = 0;
-		// latin1 strings compare as their bytes do.
-		for (const name of [...(children?.keys() ?? [])].sort()) {
-			const place = places.get(children!.get(name)!);
-			if (place === undefined) continue;
-			const entry = at.names + nextName * NAME_BYTES;
-			head.writeUInt32LE(place, entry + NAME.node);
-			head.writeUInt32LE(blobs.addLatin1(name), entry + NAME.blob);
-			head.writeUInt32LE(name.length, entry + NAME.length);
-			nextName++;
-			count++;
-		}
-		head.writeUInt32LE(count, node + NODE.nameCount);
-		let slot = slotOf(statx.readInt32LE(STATX.ino), statx.readInt32LE(STATX.ino + 4), slots);
-		while (head.readUInt32LE(at.slots + slot * 4) !== 0) slot = (slot + 1) & (slots - 1);
-		head.writeUInt32LE(i + 1, at.slots + slot * 4);
-	}
-	MAGIC.copy(head, 0);
-	head.writeUInt32LE(VERSION, HEADER.version);
-	head.writeUInt32LE(inos.length, HEADER.nodes);
-	head.writeUInt32LE(slots, HEADER.slots);
-	head.writeUInt32LE(names, HEADER.names);
-	head.writeUInt32LE(facts.quiet ? 1 : 0, HEADER.quiet);
-	head.writeDoubleLE(facts.checkedMs, HEADER.checkedMs);
-	head.writeDoubleLE(facts.updatedMs, HEADER.updatedMs);
-	head.writeUInt32LE(facts.pack, HEADER.pack);
-	head.writeDoubleLE(facts.packBytes, HEADER.packBytes);
-	head.writeBigUInt64LE(tree.root, HEADER.root);
-	head.writeDoubleLE(bytes, HEADER.bytes);
-	head.write(facts.filesystem, HEADER.filesystem, 'latin1');
-	const whole = Buffer.concat([head, blobs.bytes]);
-	whole.writeUInt32LE(crc32(whole.subarray(HEADER.crc + 4)), HEADER.crc);
-	return whole;
-};
-
 /** A file of the copy: where its record begins. */
 export type Place = number;
 
-/** Reads an index in place; only `tree` unpacks it. */
+const NO_BYTES = Buffer.alloc(0);
+
+/** Reads an index in place. */
 export class CopyIndex {
 	readonly #bytes: Buffer;
 	readonly #at: Sections;
@@ -252,6 +137,17 @@ export class CopyIndex {
 		};
 	}
 
+	/** Files are numbered from 0 to below `files`. */
+	placeOf(number: number): Place {
+		return this.#at.nodes + number * NODE_BYTES;
+	}
+	numberOf(place: Place): number {
+		return (place - this.#at.nodes) / NODE_BYTES;
+	}
+	inoAt(place: Place): bigint {
+		return this.#bytes.readBigUInt64LE(place + STATX.ino);
+	}
+
 	root(): Place {
 		const found = this.find(this.#bytes.readBigUInt64LE(HEADER.root));
 		if (found === undefined) throw new Error('BUG: an index without its root');
@@ -291,8 +187,17 @@ export class CopyIndex {
 		return this.#blob(place + NODE.target, place + NODE.targetBytes);
 	}
 
+	/** The file's record as it stands in the index. */
+	record(place: Place): Buffer {
+		return this.#bytes.subarray(place, place + NODE_BYTES);
+	}
+
+	packedXattrs(place: Place): Buffer {
+		return this.#blob(place + NODE.xattrs, place + NODE.xattrsBytes);
+	}
+
 	xattrs(place: Place): readonly Xattr[] {
-		const blob = this.#blob(place + NODE.xattrs, place + NODE.xattrsBytes);
+		const blob = this.packedXattrs(place);
 		const found: Xattr[] = [];
 		for (let at = 0; at < blob.length;) {
 			const value = at + 8 + blob.readUInt32LE(at);
@@ -309,12 +214,26 @@ export class CopyIndex {
 
 	/** @param position from 0 to below `nameCount` */
 	nameAt(place: Place, position: number): {readonly name: Buffer; readonly place: Place} {
-		const entry = this.#at.names + (this.#bytes.readUInt32LE(place + NODE.firstName) + position) * NAME_BYTES;
+		const entry = this.#entry(place, position);
 		const start = this.#at.blobs + this.#bytes.readUInt32LE(entry + NAME.blob);
 		return {
 			name: this.#bytes.subarray(start, start + this.#bytes.readUInt32LE(entry + NAME.length)),
-			place: this.#at.nodes + this.#bytes.readUInt32LE(entry + NAME.node) * NODE_BYTES,
+			place: this.childAt(place, position),
 		};
+	}
+
+	/** As `nameAt`, without the name. */
+	childAt(place: Place, position: number): Place {
+		return this.placeOf(this.#bytes.readUInt32LE(this.#entry(place, position) + NAME.node));
+	}
+
+	#entry(place: Place, position: number): number {
+		return this.#at.names + (this.#bytes.readUInt32LE(place + NODE.firstName) + position) * NAME_BYTES;
+	}
+
+	/** Bytes of all names, links and extended attributes. */
+	get blobBytes(): number {
+		return this.#bytes.length - this.#at.blobs;
 	}
 
 	lookup(directory: Place, name: Buffer): Place | undefined {
@@ -330,34 +249,44 @@ export class CopyIndex {
 		return undefined;
 	}
 
-	/** The unpacked tree, which a follower can update. */
-	tree(): CopyTree {
-		const nodes = new Map<bigint, CopyNode>();
-		for (let i = 0; i < this.#nodes; i++) {
-			const place = this.#at.nodes + i * NODE_BYTES;
-			const statx = Buffer.from(this.#bytes.subarray(place, place + STATX_BYTES));
-			const type = typeOf(statx);
-			const children = new Map<string, bigint>();
-			for (let n = 0; n < this.nameCount(place); n++) {
-				const {name, place: child} = this.nameAt(place, n);
-				children.set(name.toString('latin1'), this.#bytes.readBigUInt64LE(child + STATX.ino));
-			}
-			nodes.set(inoOf(statx), {
-				statx,
-				content: type === TYPE.regular ? this.content(place) : undefined,
-				target: type === TYPE.symlink ? Buffer.from(this.target(place)) : undefined,
-				xattrs: this.xattrs(place).map(({name, value}) => ({
-					name: Buffer.from(name),
-					value: Buffer.from(value),
-				})),
-				children: type === TYPE.directory ? children : undefined,
-			});
+	/** One file, unpacked. It shares no memory with the index. */
+	unpack(place: Place): CopyNode {
+		const statx = Buffer.from(this.#bytes.subarray(place, place + STATX_BYTES));
+		const type = typeOf(statx);
+		const children = type === TYPE.directory ? new Map<string, bigint>() : undefined;
+		for (let position = 0; position < this.nameCount(place); position++) {
+			const {name, place: child} = this.nameAt(place, position);
+			children?.set(name.toString('latin1'), this.inoAt(child));
 		}
-		return {root: this.#bytes.readBigUInt64LE(HEADER.root), nodes};
+		return {
+			statx,
+			content: type === TYPE.regular ? this.content(place) : undefined,
+			target: type === TYPE.symlink ? Buffer.from(this.target(place)) : undefined,
+			xattrs: this.xattrs(place).map(({name, value}) => ({
+				name: Buffer.from(name),
+				value: Buffer.from(value),
+			})),
+			children,
+		};
+	}
+
+	/**
+	 * Gives the memory back now; the index can't be read afterwards. The garbage collector would wait for 64 MiB of them, and a follower
+	 * makes one for each change.
+	 */
+	release(): void {
+		const {buffer, byteOffset} = this.#bytes;
+		// A small index lies in a pool, with other buffers.
+		if (byteOffset !== 0 || buffer.byteLength < Buffer.poolSize * 2) return;
+		// What is sent to a closed port is freed. Node 20 has no ArrayBuffer.prototype.transfer.
+		const {port1} = new MessageChannel();
+		port1.close();
+		port1.postMessage(null, [buffer as ArrayBuffer]);
 	}
 
 	#blob(at: number, lengthAt: number): Buffer {
 		const start = this.#at.blobs + this.#bytes.readUInt32LE(at);
-		return this.#bytes.subarray(start, start + this.#bytes.readUInt32LE(lengthAt));
+		const length = this.#bytes.readUInt32LE(lengthAt);
+		return length === 0 ? NO_BYTES : this.#bytes.subarray(start, start + length);
 	}
 }

@@ -7,7 +7,7 @@ import {type CopyIndex} from './copy-index.ts';
 import {type FollowerData, type FollowerReport, type Turn} from './protocol.ts';
 import {Scan, ScanEnd, tooMuchContent} from './scan.ts';
 import {type CopyStore} from './store.ts';
-import {contentBytes, type CopyTree} from './tree.ts';
+import {type CopyTree, pathsOf, Reachable, treeOf} from './tree.ts';
 
 /** A program usually makes several changes at once; this waits for the rest of them. */
 const GATHER_MS = 20;
@@ -22,8 +22,10 @@ const REST_MAX_MS = 500;
  */
 const LOOK_SHARE = 10;
 const TOO_LARGE_SHARE = 50;
-/** All nodes ask the same bricks: together their looks take at most one part in this many. */
-const CLUSTER_SHARE = 2;
+/** All nodes ask the same bricks: together their looks take at most this many parts in as many as there are nodes. */
+const CLUSTER_PARTS = 2;
+/** However large the tree and the cluster are, and however slow the last pass was. */
+const LOOK_REST_MAX_MS = 3_600_000;
 const PASSES_KEPT = 3;
 /** The rest after a look that has failed. */
 const RETRY_MS = 1000;
@@ -75,17 +77,18 @@ export class Pace {
 		this.#restUntilMs = now + Math.min(REST_MAX_MS, (now - startMs) * (REST_SHARE - 1));
 	}
 
-	/** Another follower has looked at the whole tree recently. */
-	later(): void {
-		this.#nextLookMs = performance.now() + this.#lookEveryMs;
+	/** Another follower has looked at the whole tree. @param inMs when that one would have looked again */
+	later(inMs: number): void {
+		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, inMs);
 	}
 
 	/** Called after a look at the whole tree. @param nodes of the cluster */
 	looked(nodes: number): void {
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
 		const passMs = Math.min(...this.#passesMs);
-		const share = Math.max(LOOK_SHARE, nodes * CLUSTER_SHARE);
-		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, passMs * share);
+		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
+		const restMs = Math.min(LOOK_REST_MAX_MS, passMs * share);
+		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, restMs);
 	}
 
 	/** The tree is too large. Each look reads up to the limit, so it is not repeated sooner than one that succeeds. */
@@ -175,21 +178,6 @@ const distinct = (changed: readonly Changed[]): readonly Changed[] => {
 	return [...byKey.values()].sort((a, b) => Number(a.file !== 0n) - Number(b.file !== 0n));
 };
 
-/**
- * All paths of a file in a tree; none when the tree does not have it.
- * @param below ends the search in a ring of directories
- */
-const pathsOf = (tree: CopyTree, ino: bigint, below: readonly bigint[] = []): string[][] => {
-	if (ino === tree.root) return [[]];
-	if (below.includes(ino)) return [];
-	const found: string[][] = [];
-	for (const [parent, node] of tree.nodes)
-		for (const [name, child] of node.children ?? [])
-			if (child === ino)
-				for (const path of pathsOf(tree, parent, [...below, ino])) found.push([...path, name]);
-	return found;
-};
-
 /** A copy is on the disk after this time at the latest, and so survives a power failure. */
 const DURABLE_AFTER_MS = 2000;
 /** A tree that changes during this many looks is published anyway: each file is complete, but not all are as of one moment. */
@@ -210,8 +198,9 @@ export class Follow {
 	readonly #ring: ChangedRing;
 	readonly #turn: Turn;
 	readonly #report: (report: FollowerReport) => void;
-	#tree: CopyTree | undefined;
 	#index: CopyIndex | undefined;
+	/** The copy with which the look that is under way compares the whole tree. */
+	#compared: CopyIndex | undefined;
 	#problem: string | undefined;
 	#unreadable = 0;
 	readonly #pace: Pace;
@@ -248,17 +237,19 @@ export class Follow {
 		const opened = this.#turn.write(this.#data.follower, () => this.#store.open());
 		if (opened === undefined) return;
 		this.#index = opened.value;
-		// Inode numbers of another filesystem mean other files.
-		if (this.#index?.facts.filesystem === this.#data.filesystem) {
-			this.#tree = this.#index.tree();
-			this.#checkedMs = this.#index.facts.checkedMs;
-		}
+		this.#checkedMs = this.#base?.facts.checkedMs ?? 0;
 		this.#goOn();
 		this.#tell();
-		const {root} = this.#data;
-		if (root === undefined) return;
-		this.#follow();
-		this.#makeDurable();
+		if (this.#data.root !== undefined) {
+			this.#follow();
+			this.#makeDurable();
+		}
+		this.#index?.release();
+	}
+
+	/** The newest copy, if it is of this filesystem: inode numbers of another one mean other files. */
+	get #base(): CopyIndex | undefined {
+		return this.#index?.facts.filesystem === this.#data.filesystem ? this.#index : undefined;
 	}
 
 	/**
@@ -268,12 +259,12 @@ export class Follow {
 	#goOn(): void {
 		const {before} = this.#data;
 		this.#seen = this.#ring.head;
-		if (before === undefined || this.#tree === undefined) return;
+		if (before === undefined || this.#base === undefined) return;
 		this.#seen = before.taken;
 		this.#taken = before.taken;
 		this.#behind = false;
 		this.#checkedMs = Math.max(this.#checkedMs, before.checkedMs);
-		this.#pace.later();
+		this.#pace.later(before.lookDueMs - Date.now());
 	}
 
 	#follow(): void {
@@ -347,6 +338,7 @@ export class Follow {
 			problem: this.#problem,
 			unreadable: this.#unreadable,
 			lookMs: Math.round(this.#pace.lookMs),
+			lookDueMs: Date.now() + Math.round(this.#pace.nextLookMs - performance.now()),
 			taken: this.#taken,
 		});
 	}
@@ -362,8 +354,6 @@ export class Follow {
 			if (tooLarge) this.#dealtWith(this.#ring.head, false);
 			// The loop watches the mount, and reports its loss.
 			if (this.#live()) this.#turn.write(this.#data.follower, () => this.#store.forget());
-			// A tree that was updated only in part is discarded.
-			this.#tree = this.#index?.facts.filesystem === this.#data.filesystem ? this.#index.tree() : undefined;
 			return tooLarge ? 'too large' : 'failed';
 		}
 	}
@@ -392,7 +382,7 @@ export class Follow {
 
 	/** @param looking whether bytes were added that are not part of the tree yet, and must stay where they are */
 	#publish(tree: CopyTree, looking = false): void {
-		this.#tree = tree;
+		const before = this.#index;
 		const facts = {
 			checkedMs: this.#checkedMs,
 			updatedMs: Date.now(),
@@ -400,6 +390,7 @@ export class Follow {
 			filesystem: this.#data.filesystem,
 		};
 		this.#index = this.#write(() => this.#store.publish(tree, facts, this.#turn.served, !looking));
+		if (before !== this.#compared) before?.release();
 		this.#durableAtMs = Math.min(this.#durableAtMs, performance.now() + DURABLE_AFTER_MS);
 	}
 
@@ -410,8 +401,9 @@ export class Follow {
 			this.#takeOverMeanwhile();
 			return this.#live();
 		};
-		return this.#withScan(scan => {
-			let before = this.#tree;
+		const compared = (this.#compared = this.#base);
+		const look = (scan: Scan): 'full' | 'unknown place' => {
+			let before = compared && treeOf(compared);
 			let changes = 0;
 			for (let looks = 1; ; looks++) {
 				const checkedMs = Date.now();
@@ -424,7 +416,7 @@ export class Follow {
 				if (scan.changes > 0 && looks < LOOKS_MAX) continue;
 				this.#checkedMs = checkedMs;
 				this.#quiet = scan.changes === 0;
-				const missing = [...this.#nameless, ...this.#sought].filter(ino => !tree.nodes.has(ino));
+				const missing = [...this.#nameless, ...this.#sought].filter(ino => !scan.hasFound(ino));
 				this.#nameless = new Set(missing.slice(-NAMELESS_MAX));
 				this.#sought = [];
 				// Changes reported meanwhile may be newer than what the look has seen.
@@ -438,12 +430,18 @@ export class Follow {
 				this.#dealtWith(told?.next ?? from, taken !== 'unread' && taken !== 'unknown place');
 				return taken === 'unknown place' ? taken : 'full';
 			}
-		}, live);
+		};
+		try {
+			return this.#withScan(look, live);
+		} finally {
+			this.#compared = undefined;
+			if (compared !== this.#index) compared?.release();
+		}
 	}
 
 	/** A look at the whole tree may take long. Changes reported meanwhile go into the present copy. */
 	#takeOverMeanwhile(): void {
-		if (this.#tree === undefined || this.#ring.head === this.#seen || this.#pace.isResting) return;
+		if (this.#ring.head === this.#seen || this.#pace.isResting || this.#base === undefined) return;
 		const start = performance.now();
 		if (this.#lookAtTold(true) !== 'unknown place') this.#tell();
 		this.#pace.rest(start);
@@ -458,12 +456,12 @@ export class Follow {
 
 	#lookAtTold(looking = false): 'partly' | 'unread' | 'unknown place' {
 		const told = this.#ring.takeFrom(this.#seen);
-		const before = this.#tree;
-		if (told === undefined || before === undefined) {
+		const base = this.#base;
+		if (told === undefined || base === undefined) {
 			this.#dealtWith(this.#ring.head, false);
 			return 'unknown place';
 		}
-		const tree: CopyTree = {root: before.root, nodes: new Map(before.nodes)};
+		const tree = treeOf(base);
 		const done = this.#takeInto(tree, told.changes);
 		// Changes of other nodes during that time are not in it.
 		this.#quiet = false;
@@ -476,7 +474,8 @@ export class Follow {
 		return this.#withScan(scan => {
 			const {unknown, sought} = takeOver(scan, tree, changed, this.#nameless);
 			this.#sought.push(...sought);
-			if (contentBytes(tree) > this.#data.limitBytes) throw tooMuchContent(this.#data.limitBytes);
+			if (new Reachable(tree).contentBytes > this.#data.limitBytes)
+				throw tooMuchContent(this.#data.limitBytes);
 			if (unknown) return 'unknown place';
 			return scan.unreadable + scan.unsettled > 0 ? 'unread' : 'partly';
 		});

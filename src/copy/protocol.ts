@@ -14,7 +14,8 @@ export interface FollowerData {
 	readonly ring: SharedArrayBuffer;
 	readonly turn: SharedArrayBuffer;
 	/** Where another follower of this filesystem has stopped; undefined: the whole tree has to be looked at. */
-	readonly before: {readonly taken: number; readonly checkedMs: number} | undefined;
+	readonly before:
+		{readonly taken: number; readonly checkedMs: number; readonly lookDueMs: number} | undefined;
 }
 
 /** A task for the thread; null: end. */
@@ -41,6 +42,8 @@ export interface FollowerReport {
 	readonly unreadable: number;
 	/** Duration of the last look at everything, in ms. */
 	readonly lookMs: number;
+	/** When the next one is due, ms since 1970. */
+	readonly lookDueMs: number;
 	/** The place in the ring up to which all changes are in the copy; undefined while unknown. */
 	readonly taken: number | undefined;
 }

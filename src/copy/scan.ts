@@ -10,7 +10,6 @@ import {readUserXattrs} from '../posix/xattr.ts';
 import {
 	type Content,
 	type CopyNode,
-	type CopyTree,
 	inoOf,
 	keepAttributes,
 	sameStamp,
@@ -18,7 +17,8 @@ import {
 	TYPE,
 	typeOf,
 	withSize,
-} from './tree.ts';
+} from './node.ts';
+import {type CopyTree, nodeIn} from './tree.ts';
 
 /** Why a look ended early. `lost`: the mount answers nothing any more. `too large`: more content than may be kept. */
 export class ScanEnd extends Error {
@@ -70,6 +70,9 @@ const PAGE_BYTES = 4096;
 /** Errors of a single name, not of the mount. */
 const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || errno === -ERRNO.ESTALE;
 
+const sameNames = (a: CopyNode['children'], b: ReadonlyMap<string, bigint>): boolean =>
+	a?.size === b.size && [...b].every(([name, ino]) => a.get(name) === ino);
+
 export class Scan {
 	readonly #o: ScanOptions;
 	readonly #root: number;
@@ -78,6 +81,8 @@ export class Scan {
 	readonly #chunk = Buffer.alloc(CHUNK);
 	readonly #list = Buffer.alloc(LIST_BYTES);
 	#before: CopyTree | undefined;
+	/** Of a look at the whole tree: what it has found different from the index, and 1 at the number of each file that it has found the same. */
+	#found: {readonly nodes: ReadonlyMap<bigint, CopyNode>; readonly same: Uint8Array} | undefined;
 	/** The differences that this look has found. */
 	changes = 0;
 	/** Names that could not be read; the copy has their previous state. */
@@ -107,6 +112,7 @@ export class Scan {
 		this.unreadable = 0;
 		this.#bytes = 0;
 		const nodes = new Map<bigint, CopyNode>();
+		this.#found = {nodes, same: new Uint8Array(before?.base?.files ?? 0)};
 		// A descriptor of its own: reading a directory moves the position.
 		const fd = this.#open([], O.RDONLY);
 		if (fd < 0) throw new ScanEnd('lost', errnoName(fd));
@@ -117,8 +123,33 @@ export class Scan {
 			close(fd);
 		}
 		if (typeof root === 'number') throw new ScanEnd('lost', `the root directory: ${errnoName(root)}`);
-		if (before !== undefined) this.changes += [...before.nodes.keys()].filter(ino => !nodes.has(ino)).length;
-		return {root, nodes};
+		return {root, base: before?.base, nodes};
+	}
+
+	/** Whether the look at the whole tree has come to that file. */
+	hasFound(ino: bigint): boolean {
+		const number = this.#numberOf(ino);
+		return this.#found?.nodes.has(ino) === true || (number !== undefined && this.#found?.same[number] === 1);
+	}
+
+	#numberOf(ino: bigint): number | undefined {
+		const base = this.#before?.base;
+		const place = base?.find(ino);
+		return place === undefined ? undefined : base!.numberOf(place);
+	}
+
+	#known(ino: bigint): CopyNode | undefined {
+		return this.#before && nodeIn(this.#before, ino);
+	}
+
+	/** Takes a file over as it was. What the index has stays packed in it. */
+	#keep(ino: bigint, nodes: Map<bigint, CopyNode>): void {
+		const unpacked = this.#before?.nodes.get(ino);
+		if (unpacked !== undefined) nodes.set(ino, unpacked);
+		else if (nodes === this.#found?.nodes) {
+			nodes.delete(ino);
+			this.#found.same[this.#numberOf(ino)!] = 1;
+		}
 	}
 
 	/**
@@ -128,6 +159,7 @@ export class Scan {
 	 */
 	one(tree: CopyTree, path: readonly string[]): bigint | 'nothing' | 'unknown place' {
 		this.#before = tree;
+		this.#found = undefined;
 		// Opened with O_PATH, since opening it for reading would be another request to the servers.
 		const fd = this.#open(path.slice(0, -1), O.PATH);
 		// An error other than "not found" usually means that the mount is lost; then the report is handled again.
@@ -138,7 +170,7 @@ export class Scan {
 		try {
 			if (this.#stat(fd, EMPTY_PATH, AT.EMPTY_PATH) < 0) return 'unknown place';
 			const ino = inoOf(this.#statx);
-			const directory = tree.nodes.get(ino);
+			const directory = nodeIn(tree, ino);
 			if (directory?.children === undefined) return 'unknown place';
 			const children = new Map(directory.children);
 			const statxNow = keepAttributes(this.#statx);
@@ -198,9 +230,8 @@ export class Scan {
 		if (typeof names === 'number') return names;
 		const kept = keepAttributes(this.#statx);
 		const ino = inoOf(kept);
-		const before = this.#before?.nodes.get(ino);
+		const before = this.#known(ino);
 		const same = before !== undefined && sameStamp(before.statx, kept);
-		if (!same) this.changes++;
 		const children = new Map<string, bigint>();
 		// Before its children, so that a ring of directories, caused by a move meanwhile, ends.
 		nodes.set(ino, {statx: kept, content: undefined, target: undefined, xattrs: [], children});
@@ -209,6 +240,11 @@ export class Scan {
 			const child = this.#name(fd, name, nodes);
 			if (child !== undefined) children.set(name, child);
 		}
+		if (same && this.#found !== undefined && sameNames(before.children, children)) {
+			this.#keep(ino, nodes);
+			return ino;
+		}
+		this.changes++;
 		nodes.set(ino, {
 			statx: kept,
 			content: undefined,
@@ -219,7 +255,7 @@ export class Scan {
 		return ino;
 	}
 
-	/** @returns the inode number of what the name is, which is in `nodes` then; undefined when it is gone */
+	/** @returns the inode number of what the name is, which is in the tree then; undefined when it is gone */
 	#name(directory: number, name: string, nodes: Map<bigint, CopyNode>): bigint | undefined {
 		if (!this.#o.live()) throw new ScanEnd('stopped', 'another generation is followed');
 		const cname = cstring(Buffer.from(name, 'latin1'));
@@ -231,11 +267,11 @@ export class Scan {
 		const statxNow = keepAttributes(this.#statx);
 		const ino = inoOf(statxNow);
 		const type = typeOf(statxNow);
-		const known = this.#before?.nodes.get(ino);
+		const known = this.#known(ino);
 		const same = known !== undefined && sameStamp(known.statx, statxNow);
-		if (nodes !== this.#before?.nodes && nodes.has(ino)) return ino;
+		if (this.hasFound(ino)) return ino;
 		if (type === TYPE.directory) {
-			if (nodes === this.#before?.nodes && known?.children !== undefined) {
+			if (this.#found === undefined && known?.children !== undefined) {
 				nodes.set(ino, {
 					...known,
 					statx: statxNow,
@@ -250,7 +286,7 @@ export class Scan {
 		}
 		if (same) {
 			this.#count(known.content?.length ?? 0);
-			nodes.set(ino, known);
+			this.#keep(ino, nodes);
 			return ino;
 		}
 		this.changes++;
@@ -279,14 +315,15 @@ export class Scan {
 	/** A file that can't be read now keeps its previous state. */
 	#asBefore(directory: number, name: string, nodes: Map<bigint, CopyNode>): bigint | undefined {
 		if (this.#stat(directory, EMPTY_PATH, AT.EMPTY_PATH, this.#after) < 0) return undefined;
-		const ino = this.#before?.nodes.get(inoOf(this.#after))?.children?.get(name);
+		const ino = this.#known(inoOf(this.#after))?.children?.get(name);
 		if (ino === undefined) return undefined;
-		const open = [ino];
+		// A look at one name works on the tree that has it already.
+		const open = this.#found === undefined ? [] : [ino];
 		for (let next = open.pop(); next !== undefined; next = open.pop()) {
-			const node = this.#before?.nodes.get(next);
-			if (node === undefined || nodes.has(next)) continue;
-			nodes.set(next, node);
-			if (node.children !== undefined) open.push(...node.children.values());
+			const node = this.#known(next);
+			if (node === undefined || this.hasFound(next)) continue;
+			this.#keep(next, nodes);
+			for (const child of node.children?.values() ?? []) open.push(child);
 		}
 		return ino;
 	}

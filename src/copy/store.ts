@@ -5,15 +5,10 @@
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
-import {
-	CopyIndex,
-	encodeIndex,
-	HEADER,
-	HEADER_BYTES,
-	INDEX_MAX_BYTES,
-	type IndexFacts,
-} from './copy-index.ts';
-import {type Content, type CopyTree, reachable} from './tree.ts';
+import {CopyIndex, HEADER, HEADER_BYTES, INDEX_MAX_BYTES, type IndexFacts} from './copy-index.ts';
+import {encodeIndex} from './encode-index.ts';
+import {type Content} from './node.ts';
+import {type CopyTree, Reachable} from './tree.ts';
 
 export const indexPath = (directory: string, serial: number): string => join(directory, `index-${serial}`);
 export const packPath = (directory: string, pack: number): string => join(directory, `pack-${pack}`);
@@ -43,9 +38,8 @@ export const readIndex = (directory: string, serial: number): CopyIndex | undefi
 	}
 };
 
-/** CRC-32 of a piece of an open file. */
-const crcOf = (fd: number, {offset, length}: Content): number | undefined => {
-	const chunk = Buffer.alloc(Math.min(CHUNK, length));
+/** CRC-32 of a piece of an open file. @param chunk is read into */
+const crcOf = (fd: number, {offset, length}: Content, chunk: Buffer): number | undefined => {
 	let crc = 0;
 	for (let done = 0; done < length;) {
 		const got = fs.readSync(fd, chunk, 0, Math.min(chunk.length, length - done), offset + done);
@@ -133,11 +127,14 @@ export class CopyStore {
 		const [pack, end, published] = [this.#pack, this.#end, this.#published];
 		const serial = this.serial + 1;
 		const temporary = join(this.#directory, 'index.new');
-		let kept: CopyTree;
+		const files = new Reachable(tree);
+		const isMostlyGarbage = end - files.contentBytes > Math.max(GARBAGE_MIN, files.contentBytes / 2);
 		let bytes: Buffer;
 		try {
-			kept = mayMove ? this.#compact(tree) : tree;
-			bytes = encodeIndex(kept, {...facts, pack: this.#pack, packBytes: this.#end});
+			bytes =
+				mayMove && isMostlyGarbage
+					? this.#compact(files, facts)
+					: encodeIndex(files, {...facts, pack, packBytes: end});
 			const fd = fs.openSync(temporary, 'w', 0o600);
 			try {
 				// Unlike writeSync, it fails when the disk has no space for all of it.
@@ -157,7 +154,6 @@ export class CopyStore {
 		fs.renameSync(temporary, indexPath(this.#directory, serial));
 		this.serial = serial;
 		this.#published = this.#end;
-		for (const [ino, node] of kept.nodes) tree.nodes.set(ino, node);
 		this.#removeOld(served);
 		const index = CopyIndex.parse(bytes);
 		if (index === undefined) throw new Error('BUG: an index that can not be read back');
@@ -204,8 +200,12 @@ export class CopyStore {
 			return false;
 		}
 		try {
-			for (const {content} of index.tree().nodes.values())
-				if (content !== undefined && crcOf(fd, content) !== content.crc) return false;
+			const chunk = Buffer.alloc(CHUNK);
+			// What is no regular file has no bytes, whose checksum is 0.
+			for (let number = 0; number < index.files; number++) {
+				const content = index.content(index.placeOf(number));
+				if (crcOf(fd, content, chunk) !== content.crc) return false;
+			}
 			return true;
 		} finally {
 			fs.closeSync(fd);
@@ -213,31 +213,24 @@ export class CopyStore {
 	}
 
 	/**
-	 * Moves the contents in use to a new pack when too much of the old one is unused.
-	 * @returns the tree with the new places
+	 * Moves the contents in use to a new pack.
+	 * @returns the index, with the new places
 	 */
-	#compact(tree: CopyTree): CopyTree {
-		const live = [...reachable(tree)].map(ino => [ino, tree.nodes.get(ino)!] as const);
-		const bytes = live.reduce((sum, [, node]) => sum + (node.content?.length ?? 0), 0);
-		if (this.#end - bytes <= Math.max(GARBAGE_MIN, bytes / 2)) return tree;
+	#compact(files: Reachable, facts: Omit<IndexFacts, 'pack' | 'packBytes'>): Buffer {
 		const old = fs.openSync(packPath(this.#directory, this.#pack), 'r');
+		const chunk = Buffer.alloc(CHUNK);
+		const move = (offset: number, length: number): number => {
+			const start = this.#end;
+			for (let done = 0; done < length; done += CHUNK) {
+				const piece = chunk.subarray(0, Math.min(CHUNK, length - done)).fill(0);
+				fs.readSync(old, piece, 0, piece.length, offset + done);
+				this.append(piece);
+			}
+			return start;
+		};
 		try {
 			this.#usePack(this.#pack + 1, 0);
-			const nodes = new Map(
-				live.map(([ino, node]) => {
-					if (node.content === undefined) return [ino, node];
-					const {offset, length} = node.content;
-					const start = this.#end;
-					for (let done = 0; done < length;) {
-						const chunk = Buffer.alloc(Math.min(CHUNK, length - done));
-						fs.readSync(old, chunk, 0, chunk.length, offset + done);
-						this.append(chunk);
-						done += chunk.length;
-					}
-					return [ino, {...node, content: {...node.content, offset: start}}];
-				}),
-			);
-			return {root: tree.root, nodes};
+			return encodeIndex(files, {...facts, pack: this.#pack, packBytes: files.contentBytes}, move);
 		} finally {
 			fs.closeSync(old);
 		}

@@ -1,80 +1,131 @@
-/** The copy of a tree as its follower keeps it in memory: files by inode number, names as bytes in latin1. */
-import {STATX} from '../posix/statx.ts';
-import {type Xattr} from '../posix/xattr.ts';
-
-/** The part of a `struct statx` that says something; the rest is spare. */
-export const STATX_BYTES = 144;
-
-const S_IFMT = 0o170000;
-export const TYPE = {directory: 0o040000, regular: 0o100000, symlink: 0o120000} as const;
-
-/** Where a file's bytes lie in the pack, and their CRC-32. */
-export interface Content {
-	readonly offset: number;
-	readonly length: number;
-	readonly crc: number;
-}
-
-export interface CopyNode {
-	/** Of the backing; without device number, which differs with each mount, and without birth time. */
-	readonly statx: Buffer;
-	/** Of a regular file. */
-	readonly content: Content | undefined;
-	/** Of a symbolic link. */
-	readonly target: Buffer | undefined;
-	readonly xattrs: readonly Xattr[];
-	/** Of a directory: inode number by name. */
-	readonly children: ReadonlyMap<string, bigint> | undefined;
-}
+/**
+ * The tree that a follower works on: the newest index, and the files that differ from it. Only those are unpacked, so a file that does not
+ * change costs the bytes of its record and no objects. Pure.
+ */
+import {type CopyIndex, type Place} from './copy-index.ts';
+import {type CopyNode} from './node.ts';
 
 export interface CopyTree {
 	readonly root: bigint;
+	/** Has the files that `nodes` lacks. */
+	readonly base?: CopyIndex | undefined;
+	/** By inode number. */
 	readonly nodes: Map<bigint, CopyNode>;
 }
 
-export const inoOf = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
-export const typeOf = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
-export const sizeOf = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
+/** The tree that an index has, to be changed. */
+export const treeOf = (base: CopyIndex): CopyTree => ({
+	root: base.inoAt(base.root()),
+	base,
+	nodes: new Map(),
+});
 
-/** A copy of attributes without what belongs to one mount or to one look. */
-export const keepAttributes = (statx: Buffer): Buffer => {
-	const kept = Buffer.from(statx.subarray(0, STATX_BYTES));
-	kept.writeUInt32LE(0x7ff, STATX.mask);
-	kept.fill(0, STATX.btimeSec, STATX.ctimeSec);
-	kept.fill(0, STATX.devMajor, STATX_BYTES);
-	return kept;
+/** @returns undefined when the tree has no such file */
+export const nodeIn = ({base, nodes}: CopyTree, ino: bigint): CopyNode | undefined => {
+	const place = nodes.has(ino) ? undefined : base?.find(ino);
+	return place === undefined ? nodes.get(ino) : base!.unpack(place);
 };
 
-/** Of attributes that are not used otherwise. */
-export const withSize = (statx: Buffer, size: number): Buffer => {
-	statx.writeBigUInt64LE(BigInt(size), STATX.size);
-	return statx;
-};
-
-/**
- * Whether two looks show the same version of the same file: everything but the access time. A change of content or of
- * extended attributes moves the ctime, which no user can set.
- */
-export const sameStamp = (a: Buffer, b: Buffer): boolean =>
-	a.compare(b, STATX.nlink, STATX.blocks, STATX.nlink, STATX.blocks) === 0 &&
-	a.compare(b, STATX.ctimeSec, STATX_BYTES, STATX.ctimeSec, STATX_BYTES) === 0;
-
-/** Inode numbers that can be reached from the root. */
-export const reachable = ({root, nodes}: CopyTree): Set<bigint> => {
-	const found = new Set<bigint>();
-	const open = [root];
-	for (let ino = open.pop(); ino !== undefined; ino = open.pop()) {
-		const node = nodes.get(ino);
-		if (node === undefined || found.has(ino)) continue;
-		found.add(ino);
-		if (node.children !== undefined) open.push(...node.children.values());
+/** The names of a file, each with the inode number of its directory. */
+const namesOf = ({base, nodes}: CopyTree, ino: bigint): ReadonlyArray<readonly [bigint, string]> => {
+	const found: Array<readonly [bigint, string]> = [];
+	for (const [parent, {children}] of nodes)
+		for (const [name, child] of children ?? []) if (child === ino) found.push([parent, name]);
+	const file = base?.find(ino);
+	for (let number = 0; base !== undefined && file !== undefined && number < base.files; number++) {
+		const parent = base.placeOf(number);
+		for (let position = base.nameCount(parent) - 1; position >= 0; position--)
+			if (base.childAt(parent, position) === file && !nodes.has(base.inoAt(parent)))
+				found.push([base.inoAt(parent), base.nameAt(parent, position).name.toString('latin1')]);
 	}
 	return found;
 };
 
-/** Bytes of content of what can be reached from the root. */
-export const contentBytes = (tree: CopyTree): number => {
-	let bytes = 0;
-	for (const ino of reachable(tree)) bytes += tree.nodes.get(ino)!.content?.length ?? 0;
-	return bytes;
+/**
+ * All paths of a file in a tree; none when the tree does not have it.
+ * @param below ends the search in a ring of directories
+ */
+export const pathsOf = (tree: CopyTree, ino: bigint, below: readonly bigint[] = []): string[][] => {
+	if (ino === tree.root) return [[]];
+	if (below.includes(ino)) return [];
+	return namesOf(tree, ino).flatMap(([parent, name]) =>
+		pathsOf(tree, parent, [...below, ino]).map(path => [...path, name]),
+	);
 };
+
+/**
+ * The files of a tree that can be reached from its root, numbered from 0 in the order in which they are found. A file's id is its number
+ * in the base; new files get the ids after those.
+ */
+export class Reachable {
+	readonly tree: CopyTree;
+	count = 0;
+	/** In all directories. */
+	names = 0;
+	contentBytes = 0;
+	readonly #idByIno = new Map<bigint, number>();
+	readonly #unpacked = new Map<number, CopyNode>();
+	/** By number. */
+	readonly #ids: Uint32Array;
+	/** By id: the number plus one; 0: not reached. */
+	readonly #numbers: Uint32Array;
+
+	constructor(tree: CopyTree) {
+		this.tree = tree;
+		const {root, base, nodes} = tree;
+		let ids = base?.files ?? 0;
+		for (const [ino, node] of nodes) {
+			const id = this.#idOf(ino) ?? ids++;
+			this.#idByIno.set(ino, id);
+			this.#unpacked.set(id, node);
+		}
+		this.#ids = new Uint32Array(ids);
+		this.#numbers = new Uint32Array(ids);
+		this.#reach(this.#idOf(root));
+		for (let number = 0; number < this.count; number++) this.#visit(this.file(number));
+	}
+
+	/** @returns the file unpacked, or its place in the base */
+	file(number: number): CopyNode | Place {
+		const id = this.#ids[number]!;
+		return this.#unpacked.get(id) ?? this.tree.base!.placeOf(id);
+	}
+
+	/** @returns undefined when the tree has no such file */
+	numberOf(ino: bigint): number | undefined {
+		const id = this.#idOf(ino);
+		return id === undefined ? undefined : this.#numbers[id]! - 1;
+	}
+
+	/** The number of what has that place in the base. */
+	numberAt(place: Place): number {
+		return this.#numbers[this.tree.base!.numberOf(place)]! - 1;
+	}
+
+	#idOf(ino: bigint): number | undefined {
+		const {base} = this.tree;
+		const place = base?.find(ino);
+		return place === undefined ? this.#idByIno.get(ino) : base!.numberOf(place);
+	}
+
+	#visit(file: CopyNode | Place): void {
+		const base = this.tree.base!;
+		if (typeof file === 'number') {
+			const names = base.nameCount(file);
+			this.names += names;
+			this.contentBytes += base.content(file).length;
+			for (let position = 0; position < names; position++)
+				this.#reach(base.numberOf(base.childAt(file, position)));
+			return;
+		}
+		this.names += file.children?.size ?? 0;
+		this.contentBytes += file.content?.length ?? 0;
+		for (const ino of file.children?.values() ?? []) this.#reach(this.#idOf(ino));
+	}
+
+	#reach(id: number | undefined): void {
+		if (id === undefined || this.#numbers[id] !== 0) return;
+		this.#ids[this.count] = id;
+		this.#numbers[id] = ++this.count;
+	}
+}

@@ -4,7 +4,7 @@ import {pread} from '../posix/files.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {type CopyIndex} from '../copy/copy-index.ts';
 import {packPath, readIndex} from '../copy/store.ts';
-import {type Content} from '../copy/tree.ts';
+import {type Content} from '../copy/node.ts';
 
 /** @returns attributes of the copy's root; undefined when there is no such copy */
 export const rootOfCopy = (directory: string | undefined, serial: number): Buffer | undefined => {

@@ -1,6 +1,6 @@
 /** Nodes of a copy, made up. */
 import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
-import {type CopyNode, keepAttributes, TYPE} from '../../src/copy/tree.ts';
+import {type CopyNode, keepAttributes, TYPE} from '../../src/copy/node.ts';
 
 /** A node with that inode number and type; whatever else is asked for. */
 export const copyNode = (

@@ -136,8 +136,9 @@ test('after half a minute without a look, or in another filesystem, nobody goes 
 		files: 1,
 		bytes: 1,
 	};
-	const state = {copy, taken: 7};
-	t.deepEqual(leftOff(state, FILESYSTEM, 35_000), {taken: 7, checkedMs: 5000});
+	const state = {copy, taken: 7, lookDueMs: 15_000};
+	t.deepEqual(leftOff(state, FILESYSTEM, 35_000), {taken: 7, checkedMs: 5000, lookDueMs: 15_000});
+	t.not(leftOff({...state, lookDueMs: 600_000}, FILESYSTEM, 600_000), undefined, 'a large cluster');
 	t.is(leftOff(state, FILESYSTEM, 35_001), undefined);
 	t.is(leftOff(state, 'another', 6000), undefined);
 	t.is(leftOff({...state, taken: undefined}, FILESYSTEM, 6000), undefined);

@@ -4,14 +4,15 @@ import test from 'ava';
 import fc from 'fast-check';
 import {
 	CopyIndex,
-	encodeIndex,
 	HEADER,
 	HEADER_BYTES,
 	type IndexFacts,
 	MAGIC,
 	VERSION,
 } from '../../../src/copy/copy-index.ts';
-import {type CopyNode, type CopyTree, TYPE} from '../../../src/copy/tree.ts';
+import {encodeIndex} from '../../../src/copy/encode-index.ts';
+import {type CopyNode, TYPE} from '../../../src/copy/node.ts';
+import {type CopyTree, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
 import {copyNode, directoryNode} from '../../support/copy-trees.ts';
 
 const FACTS: IndexFacts = {
@@ -69,13 +70,49 @@ const trees: fc.Arbitrary<CopyTree> = fc
 const sorted = (tree: CopyTree) =>
 	[...tree.nodes].sort(([a], [b]) => Number(a > b) - Number(a < b)).map(([, node]) => node);
 
+const encode = (tree: CopyTree): Buffer => encodeIndex(new Reachable(tree), FACTS);
+
+const unpackedNodes = (index: CopyIndex): CopyTree['nodes'] =>
+	new Map(
+		Array.from({length: index.files}, (_, number) => index.placeOf(number)).map(place => [
+			index.inoAt(place),
+			index.unpack(place),
+		]),
+	);
+const unpacked = (index: CopyIndex): CopyTree => ({root: treeOf(index).root, nodes: unpackedNodes(index)});
+
+test('an index with some files changed is the same as the whole tree unpacked: paths, sizes, and the next index', t => {
+	fc.assert(
+		fc.property(trees, trees, fc.infiniteStream(fc.boolean()), (before, other, coins) => {
+			// Both trees have the same numbers for their directories: some are replaced, and name files that are not there.
+			const nodes = new Map([...other.nodes].filter(() => coins.next().value === true));
+			const packed: CopyTree = {root: 1n, base: CopyIndex.parse(encode(before)), nodes};
+			const whole: CopyTree = {root: 1n, nodes: new Map([...before.nodes, ...nodes])};
+			for (const ino of whole.nodes.keys())
+				t.deepEqual(pathsOf(packed, ino).toSorted(), pathsOf(whole, ino).toSorted());
+			const [next, wanted] = [packed, whole].map(tree => CopyIndex.parse(encode(tree))!);
+			t.deepEqual(sorted(unpacked(next!)), sorted(unpacked(wanted!)));
+			t.is(next!.contentBytes, wanted!.contentBytes);
+			t.is(next!.blobBytes, wanted!.blobBytes);
+		}),
+		{numRuns: 200},
+	);
+});
+
+test('an index that is released takes no memory any more', t => {
+	const names = new Map(Array.from({length: 5000}, (_, i) => [`name-${i}`, 1n]));
+	const bytes = encode({root: 1n, nodes: new Map([[1n, directoryNode(1n, names)]])});
+	CopyIndex.parse(bytes)!.release();
+	t.is(bytes.buffer.byteLength, 0);
+});
+
 test('what is encoded is read back: files, names, contents, links, attributes', t => {
 	fc.assert(
 		fc.property(trees, tree => {
-			const index = CopyIndex.parse(encodeIndex(tree, FACTS));
+			const index = CopyIndex.parse(encode(tree));
 			if (index === undefined) throw new Error('not parsed');
 			t.deepEqual(index.facts, FACTS);
-			const back = index.tree();
+			const back = unpacked(index);
 			t.is(back.root, tree.root);
 			for (const [i, node] of sorted(back).entries()) {
 				const {children, ...rest} = sorted(tree)[i]!;
@@ -96,7 +133,7 @@ test('what is encoded is read back: files, names, contents, links, attributes', 
 test('an index that was cut off or changed in any byte is none', t => {
 	fc.assert(
 		fc.property(trees, fc.nat(), fc.integer({min: 1, max: 255}), fc.boolean(), (tree, at, flip, cut) => {
-			const good = encodeIndex(tree, FACTS);
+			const good = encode(tree);
 			const place = at % good.length;
 			const bad = cut ? good.subarray(0, place) : Buffer.from(good);
 			if (!cut) bad[place]! ^= flip;
@@ -122,7 +159,7 @@ test('bytes of somebody else never give an index that reaches beyond them', t =>
 			const index = CopyIndex.parse(hostile);
 			outcomes.add(index !== undefined);
 			// The checksum is right: what the header tells of must fit.
-			if (index !== undefined) t.is(index.tree().nodes.size, Math.min(nodes, 1));
+			if (index !== undefined) t.is(unpackedNodes(index).size, Math.min(nodes, 1));
 		}),
 		{numRuns: 500},
 	);

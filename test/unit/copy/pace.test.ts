@@ -11,8 +11,9 @@ const restS = (passMs: number, nodes: number): number => {
 	return Math.floor((pace.nextLookMs - nowMs) / 10_000) * 10;
 };
 
-test('all nodes together keep the bricks busy with a large tree for half of the time at most', t => {
-	t.is(restS(10, 50), 10);
+test('the looks of all nodes take the less of the time the more nodes there are; each looks once an hour at least', t => {
+	t.is(restS(5, 50), 10);
 	t.is(restS(2000, 3), 20);
-	t.is(restS(2000, 50), 200);
+	t.is(restS(2000, 50), 2500);
+	t.is(restS(20_000, 50), 3600);
 });

@@ -6,8 +6,11 @@ import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout} from 'node:timers/promises';
+import {CopyIndex} from '../../../src/copy/copy-index.ts';
+import {encodeIndex} from '../../../src/copy/encode-index.ts';
 import {Scan} from '../../../src/copy/scan.ts';
-import {type CopyTree, sizeOf} from '../../../src/copy/tree.ts';
+import {sizeOf} from '../../../src/copy/node.ts';
+import {type CopyTree, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
 
 const SMALL = 1;
 const LARGE = 5000;
@@ -106,4 +109,34 @@ test('the pieces of a large file lie one behind the other, whatever is added to 
 	scan.close();
 	const {offset, length} = [...tree.nodes.values()].find(node => node.content !== undefined)!.content!;
 	t.true(pack.subarray(offset, offset + length).equals(content));
+});
+
+test('a look unpacks only what has changed, and the look after it finds nothing', t => {
+	const root = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
+	t.teardown(() => fs.rmSync(root, {recursive: true}));
+	for (const directory of ['calm', 'busy']) {
+		fs.mkdirSync(join(root, directory));
+		for (const name of ['a', 'b', 'c']) fs.writeFileSync(join(root, directory, name), name);
+	}
+	const ino = (path: string): bigint => fs.statSync(join(root, path), {bigint: true}).ino;
+	const scan = new Scan({root: {path: root}, limitBytes: 1 << 20, append: () => 0, live: () => true});
+	t.teardown(() => {
+		scan.close();
+	});
+	const facts = {checkedMs: 0, updatedMs: 0, quiet: true, pack: 1, packBytes: 0, filesystem: ''};
+	const packed = treeOf(CopyIndex.parse(encodeIndex(new Reachable(scan.all(undefined)), facts))!);
+	t.is(scan.all(packed).nodes.size, 0);
+	t.is(scan.changes, 0);
+	const removed = ino('busy/a');
+	fs.appendFileSync(join(root, 'busy/b'), 'longer');
+	fs.rmSync(join(root, 'busy/a'));
+	const changed = scan.all(packed);
+	t.deepEqual(new Set(changed.nodes.keys()), new Set([ino('busy'), ino('busy/b')]));
+	t.is(scan.changes, 2);
+	t.deepEqual([scan.hasFound(removed), scan.hasFound(ino('calm/a'))], [false, true]);
+	const again = scan.all(changed);
+	t.is(scan.changes, 0);
+	t.deepEqual(pathsOf(again, removed), []);
+	t.deepEqual(pathsOf(again, ino('busy/c')), [['busy', 'c']]);
+	t.is(new Reachable(again).contentBytes, 'abc'.length + 'blonger'.length + 'c'.length);
 });

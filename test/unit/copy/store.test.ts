@@ -6,7 +6,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
 import {CopyStore, indexPath, packPath, readIndex} from '../../../src/copy/store.ts';
-import {type CopyTree, TYPE} from '../../../src/copy/tree.ts';
+import {TYPE} from '../../../src/copy/node.ts';
+import {type CopyTree, treeOf} from '../../../src/copy/tree.ts';
 import {copyNode, directoryNode} from '../../support/copy-trees.ts';
 
 const FACTS = {checkedMs: 1, updatedMs: 2, quiet: true, filesystem: '0f9d2a4c-0000-4000-8000-000000000001'};
@@ -123,7 +124,7 @@ test('an index that can not be written after the pack was: the copy stays, and t
 	store.forget();
 	t.false(fs.existsSync(packPath(directory, 2)));
 	fs.rmSync(join(directory, 'index.new'));
-	store.publish(index.tree(), FACTS, 0);
+	store.publish(treeOf(index), FACTS, 0);
 	store.close();
 	t.true(reopened(directory)?.startsWith('1'));
 });
