@@ -11,6 +11,8 @@ export interface Pace {
 
 /** Waits end at the multiples of this. */
 const BEAT_MS = 250;
+/** Waits of this length or more end at its multiples. Otherwise four jobs that come once a second wake the process four times a second. */
+const BAR_MS = 1000;
 
 /** What is to be done, by the number of the beat. */
 const dueAt = new Map<number, Set<() => void>>();
@@ -41,7 +43,8 @@ export const afterAbout = (ms: number, action: () => void): (() => void) => {
 		const exact = setTimeout(action, ms);
 		return () => clearTimeout(exact);
 	}
-	const at = Math.round((performance.now() + ms) / BEAT_MS);
+	const stepMs = ms < BAR_MS ? BEAT_MS : BAR_MS;
+	const at = (Math.round((performance.now() + ms) / stepMs) * stepMs) / BEAT_MS;
 	const actions = dueAt.get(at) ?? new Set();
 	actions.add(action);
 	if (!dueAt.has(at)) {

@@ -298,8 +298,10 @@ export class BackingDirectory {
 	 */
 	filesAgain(path: string, maxBytes: number, maxFiles: number): readonly FileContent[] | null {
 		const denied: string[] = [];
+		const attributes = this.#nowAt(path);
 		const files = (): FileContent[] | null =>
-			this.listAgain(path)
+			this.#remembered
+				.get(path, attributes, () => this.list(path))
 				?.filter(name => !name.startsWith('.'))
 				.slice(0, maxFiles)
 				.flatMap(name => {
@@ -309,7 +311,7 @@ export class BackingDirectory {
 					denied.push(name);
 					return [];
 				}) ?? null;
-		const found = this.#remembered.get(`${path}/`, this.#nowAt(path), files, KEPT_MS);
+		const found = this.#remembered.get(`${path}/`, attributes, files, KEPT_MS);
 		if (denied.length > 0) this.#remembered.forget(`${path}/`);
 		return found;
 	}

@@ -15,6 +15,8 @@ interface NamedAddressesOptions {
 	/** IPv4 addresses of a name; none when it does not resolve. */
 	readonly resolve?: (name: string) => Promise<readonly string[]>;
 	readonly nowMs?: () => number;
+	/** Makes the rest between two lookups this long for each name, if that is longer than RESOLVE_MS. */
+	readonly perNameMs?: number;
 	/** Keeps the addresses for the next start. */
 	readonly file?: string;
 }
@@ -57,7 +59,7 @@ export class NamedAddresses {
 	#first: Promise<void> | undefined;
 
 	constructor(options: NamedAddressesOptions = {}) {
-		this.#o = {resolve: resolveName, nowMs: () => performance.now(), ...options};
+		this.#o = {resolve: resolveName, nowMs: () => performance.now(), perNameMs: 0, ...options};
 		this.#former = readFormer(options.file);
 	}
 
@@ -93,7 +95,8 @@ export class NamedAddresses {
 		const names = [...new Set(all)].toSorted();
 		const atMs = this.#o.nowMs();
 		this.#names = names;
-		if (this.#look?.names !== names.join() || atMs - this.#look.atMs >= RESOLVE_MS)
+		const restMs = Math.max(RESOLVE_MS, names.length * this.#o.perNameMs);
+		if (this.#look?.names !== names.join() || atMs - this.#look.atMs >= restMs)
 			this.#look = {names: names.join(), atMs, done: this.#resolve(names)};
 		this.#first ??= this.#look.done;
 		return this.#look.done;

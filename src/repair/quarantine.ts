@@ -5,6 +5,7 @@
 import {randomBytes} from 'node:crypto';
 import {
 	closeSync,
+	existsSync,
 	fsyncSync,
 	mkdirSync,
 	openSync,
@@ -109,6 +110,8 @@ export class Staging {
 
 	/** The versions that still have to be moved into the filesystem, oldest first. */
 	items(): readonly QuarantineItem[] {
+		// Asked every second, and as a rule there is none: an error costs more than the look.
+		if (!existsSync(this.directory)) return [];
 		let names: readonly string[];
 		try {
 			names = readdirSync(this.directory).sort();

@@ -44,6 +44,19 @@ test('turns that are due at about the same time come together', async t => {
 	t.true(apart.length <= 1, times.join(' '));
 });
 
+test('waits of a second or more end together, also when they are half a second apart', async t => {
+	const times = await Promise.all(
+		[1000, 1250, 1500, 1750].map(
+			async ms =>
+				new Promise<number>(resolve => {
+					afterAbout(ms, () => resolve(performance.now()));
+				}),
+		),
+	);
+	const apart = times.filter((ms, i) => i > 0 && ms - times[i - 1]! > 200);
+	t.true(apart.length <= 1, times.join(' '));
+});
+
 test('a wait that was called off does nothing, and the others go on', async t => {
 	const done: string[] = [];
 	const callOff = afterAbout(250, () => done.push('first'));

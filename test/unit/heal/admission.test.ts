@@ -3,7 +3,7 @@ import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {Admission} from '../../../src/heal/admission.ts';
+import {Admission, NamedAddresses} from '../../../src/heal/admission.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
@@ -192,4 +192,19 @@ test('who has moved is admitted at the new address, and after a while only there
 	await next();
 	world.nowMs += 1;
 	t.deepEqual(await next(), [...SERVERS.slice(0, 2), '10.0.0.33', '127.0.0.1']);
+});
+
+test('with a rest for each name, fifty names are looked up no more often than four', async t => {
+	const lookupsIn1000s = async (count: number): Promise<number> => {
+		let [nowMs, asked] = [0, 0];
+		const resolve = async (): Promise<readonly string[]> => Promise.resolve([`10.0.0.${++asked % 2}`]);
+		const addresses = new NamedAddresses({resolve, nowMs: () => nowMs, perNameMs: 2500});
+		const names = Array.from({length: count}, (_, i) => `h${i}`);
+		for (; nowMs < 1_000_000; nowMs += 5000) {
+			await addresses.of(names);
+			await new Promise(setImmediate);
+		}
+		return asked;
+	};
+	t.is(await lookupsIn1000s(50), await lookupsIn1000s(4));
 });
