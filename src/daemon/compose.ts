@@ -208,7 +208,8 @@ const build = (
 		filesystemId: () => node.state?.filesystemId,
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
 		// What nobody has used yet may have to give way to another filesystem.
-		quiet: () => loop.decision.health === 'healthy' && !node.changing && !loop.isUnused,
+		quiet: () => loop.isCalm && !loop.isUnused,
+		paceOf: everyMs => node.paceOf(everyMs),
 		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'somebody') : undefined),
 	});
 	const gluster = glusterOf(config, self, discovery, () => node.state?.brick?.port);
@@ -221,6 +222,7 @@ const build = (
 		peers: peersAt(peer => discovery.addressesOf(peer), config.peerPort, self),
 		log,
 		lockCheck,
+		isListening: () => echo.isWatched || plugins.hasHooks,
 		atStep: pausePoint(process.env['HEKAFS_PAUSE_DIR'], log),
 		...systemClock,
 	});
@@ -248,7 +250,7 @@ const build = (
 		counter,
 		overlay: () => slot.mounted,
 		onRecords: (from, records, areNew) => {
-			if (from !== self) slot.copies?.learn(records);
+			if (from !== self) slot.copies?.learn(records, areNew);
 			if (from === self) echo.learnOwn(records);
 			else if (areNew) {
 				echo.learn(records);
@@ -258,9 +260,12 @@ const build = (
 			returned.learn(records);
 			reporter.publish();
 		},
-		onMissing: sinceMs => echo.missed(sinceMs),
+		onMissing: sinceMs => {
+			slot.copies?.missed();
+			echo.missed(sinceMs);
+		},
 	});
-	const echo = echoOf(config, () => journal, slot);
+	const echo: Echo = echoOf(config, () => journal, slot);
 	const returned = new ReturnedFiles({node, journal});
 	const plugins: Plugins = pluginsOf(config, node, slot, () => reporter.publish());
 	const {mountpoint} = config;
@@ -311,7 +316,7 @@ const mount = async (
 		onControl: word => void obey(word, control, log),
 		// As long as it does not know: afterwards it looks often by itself.
 		onCutOff: () => {
-			if (loop.decision.health === 'healthy') loop.nudge();
+			if (loop.isCalm) loop.nudge();
 		},
 		onProblem: log,
 	});
@@ -431,6 +436,8 @@ export const compose = async (
 			secret: async () => Promise.resolve(stateStore.readSecret()),
 			report: () => reporter.report(),
 			metrics: async () => reporter.metrics(),
+			// Monitoring is not to see a closed gate for a minute.
+			onWatched: () => loop.resume(),
 			page: names => parts.page.state(names),
 			peers: withReach(parts.peers, discovery),
 			control: parts.control,

@@ -7,7 +7,7 @@ import {discover, type Discovery} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {whomToAsk} from './whom-to-ask.ts';
 import {run} from '../programs/command.ts';
-import {areHealthy, isDetached, type Knowledge} from '../heal/knowledge.ts';
+import {areHealthy, isDetached, type Knowledge, setsIn} from '../heal/knowledge.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -31,6 +31,8 @@ export interface DiscoveryLoopOptions {
 	readonly servers: () => readonly Server[];
 	/** Whether this node knows of no problem, and of no change of the server set. */
 	readonly quiet: () => boolean;
+	/** How often to ask while it is quiet, given how often a node in use does. */
+	readonly paceOf: (everyMs: number) => number;
 	/** The node that changes the server set now; undefined while none does. */
 	readonly changing: () => NodeUuid | 'somebody' | undefined;
 }
@@ -43,6 +45,9 @@ const ASK_QUIET_MS = 5000;
 const MEMBERS_MS = 10_000;
 /** The same while glusterd's files say that nothing has changed. They don't say whether a peer is connected. */
 const MEMBERS_QUIET_MS = 300_000;
+
+/** Members' addresses are looked up the more seldom the more there are. One that is out of date only counts against the limit of strangers' connections. */
+const RESOLVE_PER_NAME_MS = 2500;
 
 /** More than a cluster has nodes. */
 const ROUNDS_APART = 1 << 16;
@@ -86,7 +91,7 @@ export class DiscoveryLoop {
 	#members: readonly Member[] = [];
 	/** Made once for each round: the loop asks for it several times at each turn. */
 	#knowledge: Knowledge | undefined;
-	readonly #ips = new NamedAddresses();
+	readonly #ips = new NamedAddresses({perNameMs: RESOLVE_PER_NAME_MS});
 	/** Cancels the next round. */
 	#callOff: () => void = () => undefined;
 	/** Begins a round now; undefined while one is under way, or soon to come. */
@@ -108,7 +113,7 @@ export class DiscoveryLoop {
 			if (this.#abort.signal.aborted) return;
 			learnt();
 			const quiet = this.#quiet;
-			this.#callOff = afterAbout(quiet ? ASK_QUIET_MS : ASK_MS, () => void round());
+			this.#callOff = afterAbout(quiet ? this.#o.paceOf(ASK_QUIET_MS) : ASK_MS, () => void round());
 			if (quiet) this.#begin = () => void round();
 		};
 		void round();
@@ -176,9 +181,7 @@ export class DiscoveryLoop {
 		return {
 			asked: latest !== undefined || !this.#o.glusterd,
 			members: latest?.members == null ? undefined : latest.others.length,
-			sets: reports.flatMap(({node, set, unused}) =>
-				set === null ? [] : [{node: node.uuid, set, unused: unused === true}],
-			),
+			sets: setsIn(reports),
 			acting: reports.flatMap(({acting}) => (acting === undefined ? [] : [acting])),
 			hints: latest === undefined ? [] : this.#hints(latest),
 			detached: latest !== undefined && isDetached(this.#o.self, latest.members ?? [], this.#answers),

@@ -86,7 +86,7 @@ export class Echo {
 
 	constructor(options: EchoOptions) {
 		this.#o = options;
-		this.#reactions = new Reactions(options.files, path => this.#isWatchedAt(path));
+		this.#reactions = new Reactions(options.files, path => this.isWatchedAt(path));
 	}
 
 	/**
@@ -96,7 +96,7 @@ export class Echo {
 	start(missingSinceMs?: number, former?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
 		this.#end = repeat(
-			() => (this.#isWatched || this.#waiting.length > 0 ? TELLING : NOBODY_WATCHING),
+			() => (this.isWatched || this.#waiting.length > 0 ? TELLING : NOBODY_WATCHING),
 			async () => {
 				await former;
 				await this.#turn();
@@ -130,24 +130,25 @@ export class Echo {
 
 	/** There is no record of what other nodes have changed since that time. @param sinceMs ms since 1970 */
 	missed(sinceMs: number): void {
-		if (this.#isWatched) this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
+		if (this.isWatched) this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
 	}
 
 	async #turn(): Promise<void> {
 		const overlay = this.#o.overlay();
 		if (overlay === undefined) return;
-		const isLearning = this.#isWatched && (await this.#o.listen());
+		const isLearning = this.isWatched && (await this.#o.listen());
 		const nowMs = performance.now();
 		this.#usedMs = nowMs - overlay.idleForMs;
 		if (this.#isToLook(nowMs)) await this.#look(overlay);
 		// Read the journals once before listing directories. Otherwise neither would show a change made in between.
-		if (this.#missingSinceMs !== undefined && (isLearning || !this.#isWatched))
+		if (this.#missingSinceMs !== undefined && (isLearning || !this.isWatched))
 			await this.#findMissed(overlay, this.#missingSinceMs);
 		const acts = await this.#reactions.newsAmong(toldOf(this.#takeConcerning(nowMs)), nowMs);
 		if (acts.length > 0) await this.#tell(overlay, acts);
 	}
 
-	get #isWatched(): boolean {
+	/** Whether a program on this node watches a file of the mount. */
+	get isWatched(): boolean {
 		return this.#watched.everything || this.#watched.nodes.size > 0;
 	}
 
@@ -157,7 +158,7 @@ export class Echo {
 	}
 
 	#isToLook(nowMs: number): boolean {
-		if (!this.#isWatched && this.#repeater === undefined && !this.#mayBeMore) return false;
+		if (!this.isWatched && this.#repeater === undefined && !this.#mayBeMore) return false;
 		const pace = this.#waiting.length > 0 && this.#mayBeMore ? LOOKING_SOON : LOOKING;
 		return nowMs >= this.#lookedMs + this.#lookTookMs + restAfter(pace, this.#lookTookMs);
 	}
@@ -176,7 +177,7 @@ export class Echo {
 		);
 		const nowMs = performance.now();
 		this.#lookTookMs = nowMs - this.#lookedMs;
-		if (this.#isWatched) {
+		if (this.isWatched) {
 			this.#watchedUntilMs = nowMs;
 			// Before there is something to tell: its start takes longer than all else.
 			this.#started(overlay);
@@ -264,11 +265,11 @@ export class Echo {
 	}
 
 	#concerns(act: Act): boolean {
-		return namesOf(act).some(name => this.#isWatchedAt(name));
+		return namesOf(act).some(name => this.isWatchedAt(name));
 	}
 
 	/** Whether somebody is told what happens to the name. */
-	#isWatchedAt(path: string): boolean {
+	isWatchedAt(path: string): boolean {
 		return this.#watched.everything || this.#paths.has(path) || this.#paths.has(parentOf(path));
 	}
 

@@ -113,6 +113,8 @@ export interface SessionStats {
 	readonly workers: number;
 	readonly inFlight: number;
 	readonly queued: number;
+	/** Clients that wait for a lock. */
+	readonly parked: number;
 	readonly overdueAnswered: number;
 	readonly requests: number;
 	/** Requests refused because the queue was full. */
@@ -284,6 +286,7 @@ class FuseSession implements Session {
 			...this.#control.totals(),
 			workers: this.#pool.size,
 			queued: this.#queue.count,
+			parked: this.#parked.count,
 			overdueAnswered: this.#watchdog.overdueAnswered,
 			refused: this.#control.refused,
 			stuckWorkers: this.#stuckWorkers,

@@ -32,6 +32,8 @@ export const requireReady = async (node: Node): Promise<void> => {
 	const directory = state?.brick?.directory;
 	if (directory !== undefined && (await ports.bricks.hasCutChanges(directory))) throw changesCut(self);
 	// While the server set changes, bricks stop. A lock that is taken anew at that moment would count as lost, though nobody else can get it.
+	// A node without a brick and without locks has nothing to confirm then: it grants none before it has followed, which may be late.
+	if (node.changing && directory === undefined && !ports.overlay.hasLocks()) return;
 	if (node.changing) throw locksUnknown(self);
 	if (!(await ports.overlay.keepLocks())) throw locksUnknown(self);
 };

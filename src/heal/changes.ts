@@ -354,6 +354,7 @@ export class Changes {
 			lockedIn: undefined,
 			brickDirectory: undefined,
 			secret: node.ports.stateStore.readSecret(),
+			deferring: new Set(),
 			fenced: false,
 			decided: false,
 		};

@@ -66,15 +66,21 @@ export class KeptCopies {
 	}
 
 	/**
-	 * Takes over at once what other nodes' journals report. Older records, read after the start, are covered by the first look at the tree.
+	 * Takes over at once what other nodes' journals report.
+	 * @param areNew false for those that are read after the start: the first look at the tree covers all but the most recent
 	 */
-	learn(records: readonly JournalRecord[]): void {
-		const sinceMs = Date.now() - RECENT_MS;
+	learn(records: readonly JournalRecord[], areNew: boolean): void {
+		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
 		const paths = records
 			.filter(({errno, timeMs}) => errno === 0 && timeMs > sinceMs)
 			.flatMap(({path, to}) => [path, to])
 			.filter(path => path !== null);
 		this.#copies.changedElsewhere(paths);
+	}
+
+	/** Records of another node are missing: the whole tree is looked at. */
+	missed(): void {
+		this.#copies.changedElsewhere([new Uint8Array()]);
 	}
 
 	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */

@@ -73,6 +73,14 @@ export class HealCounter {
 		this.#settled = heals;
 	}
 
+	/** Takes the config servers' word that nothing is pending, in place of two counts. */
+	believeClean(nowMs: number): void {
+		this.#settled = {pending: 0, splitBrain: 0, unreachable: 0};
+		this.#zeros = AGREEING_COUNTS;
+		this.#nonZeros = 0;
+		this.#nextAtMs = nowMs + QUIET_INTERVAL_MS;
+	}
+
 	/** Counts soon, because of a sign of pending heals; the last result holds until then. */
 	hasten(): void {
 		this.#nextAtMs = 0;

@@ -123,7 +123,8 @@ export class Journal {
 			this.#mayWrite() ? this.#mounts.of(node.current) : undefined,
 		);
 		this.#follower = new JournalFollower({
-			files: () => this.#files(),
+			// The mount of a node that defers is cut off.
+			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 		});

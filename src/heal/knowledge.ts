@@ -2,15 +2,17 @@
 import {type FilesystemId, type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
-import {type Member} from '../membership/report.ts';
+import {type Member, type StatusReport} from '../membership/report.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {hasServer, sameSet, type Server, type ServerSet} from '../membership/server-set.ts';
 
 export interface ReportedSet {
 	readonly node: NodeUuid;
 	readonly set: ServerSet;
 	/** Of a filesystem that nobody has used yet. */
 	readonly unused: boolean;
+	/** Whether that node says that it is healthy. */
+	readonly healthy: boolean;
 }
 
 export interface Knowledge {
@@ -31,6 +33,18 @@ export interface Knowledge {
 	/** Why bricks do not run, as their servers report. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 }
+
+/** The sets that these reports name. */
+export const setsIn = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
+	reports.flatMap(({node, set, unused, health}) =>
+		set === null ? [] : [{node: node.uuid, set, unused: unused === true, healthy: health === 'healthy'}],
+	);
+
+/** Whether servers of `set` have reported it, and each of them that it is healthy. */
+export const isHealthyBy = (sets: readonly ReportedSet[], set: ServerSet): boolean => {
+	const ofServers = sets.filter(each => hasServer(set, each.node) && sameSet(each.set, set));
+	return ofServers.length > 0 && ofServers.every(({healthy}) => healthy);
+};
 
 /** Whether each of these servers has answered last that it is healthy. */
 export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<NodeUuid, PeerAnswer>): boolean =>

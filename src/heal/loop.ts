@@ -13,7 +13,14 @@ import {type Heals, sleep} from './ports.ts';
 import {chooseCorrection, type Correction, correct} from './correct.ts';
 import {decide, type Decision, type Facts} from './decide.ts';
 import {HealCounter, type Mend} from './heal-counter.ts';
-import {givesWayTo, type Knowledge, newestOf, otherFilesystem, setToFollow} from './knowledge.ts';
+import {
+	givesWayTo,
+	isHealthyBy,
+	type Knowledge,
+	newestOf,
+	otherFilesystem,
+	setToFollow,
+} from './knowledge.ts';
 import {type Node} from './node.ts';
 import {isOrphaned} from './settle.ts';
 import {Reads, START_GRACE_MS} from './reads.ts';
@@ -57,6 +64,11 @@ export class Loop {
 	#stopping = false;
 	#retryAtMs = 0;
 	#brickMissed = false;
+	/**
+	 * Whether this node has followed a change by itself, has no locks, and has not been used since. A count of its own would only repeat
+	 * that of the servers, and hold their healing up; so it waits for their word (ADR-0082).
+	 */
+	#isLate = false;
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
 	#upBefore: ReadonlySet<NodeUuid> = new Set();
@@ -79,6 +91,16 @@ export class Loop {
 
 	get heals(): Heals | undefined {
 		return this.#heals.heals;
+	}
+
+	/** Whether nothing calls for haste: all is well, or this node is idle and waits for its turn or for the servers' count. */
+	get isCalm(): boolean {
+		const {node} = this.#options;
+		if (node.switching.isDeferred) return true;
+		return (
+			!node.changing &&
+			(this.#decision.health === 'healthy' || (this.#isLate && this.#decision.gate === 'open'))
+		);
 	}
 
 	/** Whether nobody has used this node's filesystem since it was founded, and no other node has it. */
@@ -140,14 +162,24 @@ export class Loop {
 			const again = this.#again;
 			this.#again = false;
 			const {node} = this.#options;
-			const restMs = this.#decision.health === 'healthy' ? node.paceOf(CALM_TURN_MS) : TURN_MS;
+			// A node that defers looks at nothing, and has to notice its first user soon.
+			const restMs = this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS) : TURN_MS;
 			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () => this.nudge());
 		});
+	}
+
+	/** Makes a node that defers a change follow it now. */
+	resume(): void {
+		if (!this.#options.node.switching.isDeferred) return;
+		this.#options.node.resume();
+		this.nudge();
 	}
 
 	/** Runs one whole turn now, for `verify` and after a change. */
 	async turnNow(): Promise<Decision> {
 		await this.#turning;
+		this.#options.node.resume();
+		this.#isLate = false;
 		this.nudge();
 		await this.#turning;
 		return this.#decision;
@@ -226,6 +258,13 @@ export class Loop {
 
 	async #turn(): Promise<void> {
 		const {node} = this.#options;
+		if (node.switching.isDeferred) {
+			// Nobody has waited so far: the time for which writers wait, and reads before they go to the copy, begins when this ends.
+			node.ports.gate.waitAnew();
+			node.answeredAtMs = node.ports.now();
+			if (node.isIdle && !node.switching.isDue) return;
+			node.resume();
+		}
 		const mount = node.current;
 		if (mount !== undefined) {
 			const look = await lookThrough(mount);
@@ -249,8 +288,13 @@ export class Loop {
 		const {node} = this.#options;
 		const correction = await this.plannedCorrection();
 		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // Its client found the servers again.
-		// During a change this node follows when it is told to, or when nobody reports the change any more.
-		const held = node.busy || (node.switching.underWay && !isOrphaned(node));
+		// During a change this node follows when it is told to, or when nobody reports the change any more. One that has deferred is not
+		// told: a node without a brick also follows when another one has verified the new set.
+		const isFollowing =
+			correction.kind === 'adopt' &&
+			node.state?.brick == null &&
+			correction.set.epoch > (node.current?.set?.epoch ?? Infinity);
+		const held = node.busy || (node.switching.underWay && !isOrphaned(node) && !isFollowing);
 		// A brick that has died is started even then. The change itself restarts bricks, so a brick has died only if it is missing at two
 		// turns in a row.
 		const missed = this.#brickMissed;
@@ -260,6 +304,8 @@ export class Loop {
 		if (held && !(missed && this.#brickMissed)) return;
 		if (held) await correct(node, correction);
 		else await node.exclusive(0, async () => correct(node, correction)).catch(() => undefined);
+		this.#noticeServers();
+		this.#isLate = isFollowing && !node.ports.overlay.hasLocks();
 		if (node.problems.has('mount') || node.problems.has('brick'))
 			this.#retryAtMs = node.ports.now() + RETRY_MS;
 		else this.#heals.disturb();
@@ -271,6 +317,14 @@ export class Loop {
 		const {current, ports} = this.#options.node;
 		const set = current?.set;
 		if (set === undefined || this.#decision.verdict !== 'agreed') return;
+		if (this.#isLate && this.#areServersClean(set)) {
+			this.#isLate = false;
+			this.#heals.believeClean(ports.now());
+			this.nudge();
+			return;
+		}
+		this.#isLate &&= this.#options.node.isIdle;
+		if (this.#isLate) return;
 		// The config servers count for everybody. A count by each node would cost every brick a client for each node.
 		if (this.#heals.isAtRest && this.#options.knowledge().areServersHealthy === true) return;
 		const count = async (counted: typeof set): Promise<Heals> => ports.bricks.countHeals(counted);
@@ -278,12 +332,21 @@ export class Loop {
 		if (changed) this.nudge();
 	}
 
+	/** Whether this node sees all servers of the set, and they say that they are healthy in it. */
+	#areServersClean(set: ServerSet): boolean {
+		const {node, knowledge} = this.#options;
+		const areUp = node.look?.kind === 'seen' && node.look.view.up.size === set.servers.length;
+		return areUp && isHealthyBy(knowledge().sets, set);
+	}
+
 	#noticeServers(): void {
 		const {look} = this.#options.node;
 		const up = look?.kind === 'seen' ? look.view.up : new Set<NodeUuid>();
 		const same = up.size === this.#upBefore.size && [...up].every(uuid => this.#upBefore.has(uuid));
 		this.#upBefore = up;
-		if (!same) this.#heals.disturb();
+		if (same) return;
+		this.#heals.disturb();
+		this.#isLate = false;
 	}
 
 	/**
@@ -336,7 +399,7 @@ export class Loop {
 		const {node, afterTurn} = this.#options;
 		this.#reads.choose();
 		this.#decision = decide(this.#facts());
-		const {gate, overlay} = node.ports;
+		const {gate} = node.ports;
 		// An operation that waits at a closed gate must find the copy when the gate moves; an open gate is closed first.
 		if (gate.state !== 'open') this.#reads.apply();
 		const changed = gate.set({
@@ -348,7 +411,7 @@ export class Loop {
 		});
 		this.#reads.apply();
 		if (changed) {
-			for (const port of [overlay, node.ports.mounts]) port.expect(this.#decision.gate === 'switching');
+			node.expectMount(this.#decision.gate === 'switching');
 			node.ports.log(
 				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,
 			);

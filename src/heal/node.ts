@@ -30,6 +30,8 @@ export interface Ports extends Clock {
 	readonly peers: PeerPort;
 	/** Undefined where no other hekafsd takes over. */
 	readonly lockCheck?: KeptLockCheck | undefined;
+	/** Whether watchers or hooks on this node wait for the changes of other nodes; by default none do. */
+	readonly isListening?: () => boolean;
 	/** One line to the log. */
 	readonly log: (text: string) => void;
 	/** Called before and after each step of a change, with `before:N`, `before:KIND` or `after:N`; only tests give one. */
@@ -80,7 +82,10 @@ export class Node {
 		'brick' | 'copy' | 'discovery' | 'mount' | 'self-heal' | 'split-brain',
 		Reason
 	>();
-	/** Called when another generation is in use, or when it is known why none is, so that the gate follows at once. The loop sets it. */
+	/**
+	 * Called when another generation is in use, or when it is known why none is or will be for a while, so that the gate follows at once. The
+	 * loop sets it.
+	 */
 	switched: () => void = () => undefined;
 	/** The new set of the change that this node carries out now. */
 	acting: SetId | undefined;
@@ -108,13 +113,17 @@ export class Node {
 		return this.acting !== undefined || this.state?.pending != null || this.switching.underWay;
 	}
 
+	/** Whether nobody has used this node's filesystem for a while. A config server is never idle: all nodes rely on it. */
+	get isIdle(): boolean {
+		return this.state?.brick == null && this.ports.overlay.idleForMs() >= IDLE_AFTER_MS;
+	}
+
 	/**
 	 * How often background work is to be done.
-	 * @param everyMs the same while somebody uses this node's filesystem, and on a config server, on which all nodes rely
+	 * @param everyMs the same on a node that is not idle
 	 */
 	paceOf(everyMs: number): number {
-		const isUsed = this.state?.brick != null || this.ports.overlay.idleForMs() < IDLE_AFTER_MS;
-		return isUsed ? everyMs : everyMs * IDLE_FACTOR;
+		return this.isIdle ? everyMs * IDLE_FACTOR : everyMs;
 	}
 
 	/** For how long the mount in use has not answered at all, in ms. */
@@ -164,13 +173,40 @@ export class Node {
 	/** Closes the gate for a change, and waits (bounded) for the mutations in flight (I2). */
 	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
 		this.switching.begin(why, setIdOf(to), limitMs);
-		const {gate, mounts, overlay} = this.ports;
+		const {gate} = this.ports;
 		gate.set({...gate.view(), state: 'switching'});
-		for (const port of [overlay, mounts]) port.expect(true);
+		this.expectMount(true);
 		const deadline = this.ports.now() + DRAIN_LIMIT_MS;
 		const checked = this.#checkLocks(to);
 		while (gate.inFlight > 0 && this.ports.now() < deadline) await sleep(this.ports, DRAIN_POLL_MS);
 		await checked;
+	}
+
+	/**
+	 * Closes the gate for a change that this node follows only in `turnMs`, or when it is used (ADR-0082).
+	 * @returns false when it has to follow with the first; nothing has changed then
+	 */
+	defer(to: ServerSet, why: string, turnMs: number): boolean {
+		const {gate, overlay, isListening} = this.ports;
+		const isWell = gate.state === 'open' || this.switching.isDeferred;
+		if (!isWell || this.busy || !this.isIdle || overlay.hasLocks() || isListening?.() === true) return false;
+		const text = `${why}; this node is idle, and follows within ${Math.ceil(turnMs / 1000)} s, or when it is used`;
+		this.switching.begin(text, setIdOf(to), SWITCHING_LIMIT_MS, turnMs);
+		this.switched();
+		return true;
+	}
+
+	/** Ends deferring, if this node does. */
+	resume(): void {
+		if (!this.switching.isDeferred) return;
+		this.switching.resume();
+		this.expectMount(true);
+	}
+
+	/** @param wanted whether writers wait for a new mount; then its threads are started ahead */
+	expectMount(wanted: boolean): void {
+		const {mounts, overlay} = this.ports;
+		for (const port of [overlay, mounts]) port.expect(wanted && !this.switching.isDeferred);
 	}
 
 	/** Checks the locks before the fence; behind it a lock that was lost before can't be told from the others. */

@@ -8,7 +8,7 @@ import {type Answer, type Ask} from '../membership/vote.ts';
 import {adopt} from './adopt.ts';
 import {type AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
 import {type Node} from './node.ts';
-import {type Question, type Reply} from './ports.ts';
+import {type Question, type Reply, type Told} from './ports.ts';
 import {exportsNow, fence, noBrick, prepare, startChanged, startServing} from './serving.ts';
 
 /** How long a request waits for its turn in `Node.exclusive`, behind a correction or another change. */
@@ -23,6 +23,7 @@ interface ChangeRequest {
 interface Request {
 	readonly set: ServerSet;
 	readonly forAll?: boolean | undefined;
+	readonly turnMs?: number | undefined;
 	readonly reason: string;
 	readonly from?: NodeUuid | undefined;
 }
@@ -58,9 +59,16 @@ export class PeerHandler {
 		this.#allReady = allReady;
 	}
 
-	async announce({set}: Request): Promise<Record<string, never>> {
-		requireOurs(this.#node, set);
-		await this.#node.makeReady();
+	async announce({set, reason, from, turnMs}: Request): Promise<Told> {
+		const node = this.#node;
+		requireOurs(node, set);
+		if (turnMs !== undefined && node.defer(set, reason, turnMs)) {
+			node.heardFrom = from;
+			node.ports.log(`another node changes the set: ${node.switching.why}`);
+			this.#nudge();
+			return {defers: true};
+		}
+		await node.makeReady();
 		return {};
 	}
 

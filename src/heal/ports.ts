@@ -176,7 +176,7 @@ export interface OverlayControl {
 /** Requests to other nodes' hekafsd, signed with the cluster's secret. */
 export interface PeerPort {
 	/** Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
-	post(peer: NodeUuid, request: PeerRequest, secret: string): Promise<void>;
+	post(peer: NodeUuid, request: PeerRequest, secret: string): Promise<Told>;
 	/** Asks a server of the old set about a change. Rejects as `post` does. */
 	ask(
 		peer: NodeUuid,
@@ -193,7 +193,12 @@ export interface PeerRequest {
 	readonly set: ServerSet;
 	/** With `locks`: the config server asks all other nodes, too. */
 	readonly forAll?: true;
+	/** With `announce`: an idle node may defer following for that long. */
+	readonly turnMs?: number | undefined;
 }
+
+/** The answer to a request. `defers`, to `announce`: the node has closed its gate, follows by itself, and needs no further request. */
+export type Told = Readonly<Partial<Record<'defers', true>>>;
 
 /** The questions to a server about a change: votes, and parts of a change that it has recorded. */
 export type Question =

@@ -89,6 +89,7 @@ const complete = async (node: Node, change: SetChange): Promise<void> => {
 		lockedIn: undefined,
 		brickDirectory: undefined,
 		secret: node.ports.stateStore.readSecret(),
+		deferring: new Set(),
 		fenced: true,
 		decided: true,
 	};

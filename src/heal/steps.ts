@@ -43,6 +43,8 @@ export interface ChangeContext {
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
 	secret: string | undefined;
+	/** The nodes that follow by themselves, when their turn has come. */
+	readonly deferring: Set<NodeUuid>;
 	/** Whether a server may have recorded the change. From then on the servers have to decide on it; it can't just be given up. */
 	fenced: boolean;
 	/** Whether the old set is known to have decided for the new one. From then on the change is only completed. */
@@ -178,19 +180,34 @@ const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 /** How long a change waits for nodes that it does not need. One that is well takes 3 s at most to finish its writes. */
 const TOLD_LIMIT_MS = 5000;
 
-const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<void>>): Promise<void> => {
+const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
 	await Promise.race([Promise.allSettled(requests), sleep(node.ports, TOLD_LIMIT_MS)]);
 };
 
-/** Has all nodes start the threads for the next mount now, instead of while writers wait. A node that is late starts them later. */
+/** With up to this many other nodes, all follow a change at once. With more, idle ones take turns (ADR-0082). */
+const AT_ONCE = 7;
+/** By then a change is usually over, and the servers have counted their heals. */
+const FIRST_TURN_MS = 10_000;
+/** About the processor time that a node takes to follow. */
+const TURN_MS = 1000;
+
+/**
+ * Has all nodes start the threads for the next mount now, instead of while writers wait. A node that is late starts them later. In a large
+ * cluster each node is offered a turn.
+ */
 const announce: Executor<'announce'> = async (context, step) => {
 	const {node, to} = context;
 	const secret = secretOf(context);
-	await untilTold(context, [
-		node.makeReady(),
-		...step.members.map(async peer => node.ports.peers.post(peer, {kind: 'announce', set: to}, secret)),
-	]);
+	const tell = async (peer: NodeUuid, index: number): Promise<void> => {
+		const turnMs = step.members.length > AT_ONCE ? FIRST_TURN_MS + index * TURN_MS : undefined;
+		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs}, secret);
+		if (defers === true) context.deferring.add(peer);
+	};
+	await untilTold(context, [node.makeReady(), ...step.members.map(tell)]);
 };
+
+const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>
+	members.filter(peer => !deferring.has(peer));
 
 /** How long a change keeps writers of this node waiting; its own steps have shorter limits. */
 const CHANGE_LIMIT_MS = 120_000;
@@ -204,7 +221,7 @@ const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, s
 	const secret = secretOf(context);
 	await untilTold(
 		context,
-		step.members.map(async peer =>
+		withoutDeferring(context, step.members).map(async peer =>
 			context.node.ports.peers.post(peer, {kind: 'switching', set: context.to}, secret),
 		),
 	);
@@ -513,11 +530,11 @@ const adoptHere = async (context: ChangeContext): Promise<void> => {
 };
 
 const adopt: Executor<'adopt'> = async (context, step) => {
-	const told = tellMembers(context, step.members);
+	const told = tellMembers(context, withoutDeferring(context, step.members));
 	await adoptHere(context).finally(async () => told);
 	if (step.areAll !== true || !(await told)) return;
-	// All other nodes have taken their locks over. Once this one has, too, nodes may grant new locks. Until then `keep-locks` stays, and
-	// the nodes remove it after a while (src/overlay/new-locks.ts).
+	// All other nodes have taken their locks over; those that defer have none. Once this one has, too, nodes may grant new locks. Until then
+	// `keep-locks` stays, and the nodes remove it after a while (src/overlay/new-locks.ts).
 	await requireLocksTaken(context.node)
 		.then(async () => currentStore(context).remove(MACHINERY.keepLocks))
 		.catch(() => undefined);

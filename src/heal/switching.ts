@@ -1,6 +1,7 @@
 /**
  * Whether writers of this node wait for a change of the server set, and when that is over. A node that follows the change ends the wait at
- * once (`end`). Only the servers are told of a change that was undone; every other node notices that the old set works again.
+ * once (`end`). Only the servers are told of a change that was undone; every other node notices that the old set works again. In a large
+ * cluster an idle node defers following until its turn has come (ADR-0082).
  */
 import {type SetId} from '../membership/ids.ts';
 import {judge} from '../membership/verdict.ts';
@@ -21,6 +22,8 @@ interface Change {
 	/** Whether no node carries the change out any more. */
 	over: boolean;
 	silentRounds: number;
+	/** When this node's turn comes; undefined when it does not defer, or not any more. */
+	turnAtMs: number | undefined;
 }
 
 export class Switching {
@@ -45,11 +48,31 @@ export class Switching {
 		return this.#current()?.over === false;
 	}
 
-	/** @param to the set that is to follow */
-	begin(why: string, to: SetId, limitMs: number): void {
-		const untilMs = this.#clock.now() + limitMs;
+	/** Whether this node does nothing about the change before `resume`. */
+	get isDeferred(): boolean {
+		return this.#change?.turnAtMs !== undefined;
+	}
+
+	/** Whether the turn of a node that defers has come. */
+	get isDue(): boolean {
+		return this.#clock.now() >= (this.#change?.turnAtMs ?? 0);
+	}
+
+	/**
+	 * @param to the set that is to follow
+	 * @param turnMs defers following for that long; `limitMs` counts from then
+	 */
+	begin(why: string, to: SetId, limitMs: number, turnMs?: number): void {
+		const nowMs = this.#clock.now();
+		const turnAtMs = turnMs === undefined ? undefined : nowMs + turnMs;
+		const untilMs = (turnAtMs ?? nowMs) + limitMs;
 		const cut = this.#current()?.to === to && this.#change!.cut;
-		this.#change = {why, to, untilMs, cut, over: false, silentRounds: 0};
+		this.#change = {why, to, untilMs, cut, over: false, silentRounds: 0, turnAtMs};
+	}
+
+	/** Ends deferring. */
+	resume(): void {
+		if (this.#change !== undefined) this.#change.turnAtMs = undefined;
 	}
 
 	/** The new set is in use here. */

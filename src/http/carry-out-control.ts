@@ -348,7 +348,8 @@ export class DaemonControl implements Control {
 	}
 
 	async reload({progress, signal}: ControlContext): Promise<ControlResult> {
-		const {node, renewal} = this.#o;
+		const {node, loop, renewal} = this.#o;
+		loop.resume();
 		progress('trying the program and the settings');
 		await renewal.check();
 		await whileBusy(node, {progress, signal}, async () => renewal.begin());
@@ -358,27 +359,32 @@ export class DaemonControl implements Control {
 	}
 
 	async log(request: LogRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#afterChange(context);
 		await tellLog(this.#o, request, context);
 		return {text: ''};
 	}
 
 	async history(request: HistoryRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#afterChange(context);
 		await tellHistory(this.#o, request, context);
 		return {text: ''};
 	}
 
 	async version(request: VersionRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#afterChange(context);
 		await tellVersion(this.#o, request, context);
 		return {text: ''};
 	}
 
 	async gone(request: GoneRequest, context: ControlContext): Promise<ControlResult> {
+		await this.#afterChange(context);
 		await tellGone(this.#o, request, context);
 		return {text: ''};
 	}
 
 	async quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('quarantine');
+		await this.#afterChange(context);
 		return {text: await tellQuarantine(this.#o.repairs.quarantine, request, context)};
 	}
 
@@ -409,6 +415,11 @@ export class DaemonControl implements Control {
 			});
 		}
 		return this.#o.volfile(set);
+	}
+
+	/** While the server set changes, the mount in use is cut off; on an idle node of a large cluster until somebody needs it. */
+	async #afterChange({progress}: ControlContext): Promise<void> {
+		if (this.#o.node.switching.why !== undefined) await this.#atRest(progress);
 	}
 
 	/** A local directory is there at once. */

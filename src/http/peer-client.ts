@@ -161,7 +161,8 @@ export const peerPort = (
 		post: async (peer, {kind, ...request}, secret) => {
 			const locksMs = request.forAll === true ? FOR_ALL_TIMEOUT_MS : VOTE_TIMEOUT_MS;
 			const timeoutMs = kind === 'locks' ? locksMs : REQUEST_TIMEOUT_MS;
-			await send(peer, PATHS[kind], {...request, ...told}, secret, timeoutMs);
+			const reply = await send(peer, PATHS[kind], {...request, ...told}, secret, timeoutMs);
+			return reply['defers'] === true ? {defers: true} : {};
 		},
 		ask: async (peer, change, question, secret) => {
 			const body = {change, question, ...told};

@@ -18,6 +18,8 @@ export interface PeerRequest {
 	readonly from?: NodeUuid | undefined;
 	/** With `locks`: the answer is to hold for all nodes. */
 	readonly forAll?: boolean | undefined;
+	/** With `announce`: an idle node may defer following for that long. */
+	readonly turnMs?: number | undefined;
 }
 
 /** What one server may ask another about a change of the set. */
@@ -82,6 +84,7 @@ const requestSchema: z.ZodType<PeerRequest> = z.object({
 	reason: reasonSchema,
 	from: nodeUuidSchema.optional(),
 	forAll: z.boolean().optional(),
+	turnMs: counterSchema.optional(),
 });
 
 const wordSchema = z.enum(['go', 'abort']);

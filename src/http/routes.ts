@@ -79,6 +79,8 @@ export interface RouteHandlers {
 	 * @param names whether the reader is root on this node
 	 */
 	readonly page: (names: boolean) => PageState;
+	/** Called when somebody other than a node asks for the status or the metrics. */
+	readonly onWatched?: () => void;
 	readonly peers: PeerRequests;
 	readonly control: Control;
 }
@@ -104,7 +106,7 @@ const welcome = (report: StatusReport): string =>
 	].join('\n');
 
 /** Open to everybody, since they hold no secrets. */
-const statusRoutes = ({report, metrics, page}: RouteHandlers): readonly Route[] => [
+const statusRoutes = ({report, metrics, page, onWatched}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'page',
 		path: '/',
@@ -121,10 +123,20 @@ const statusRoutes = ({report, metrics, page}: RouteHandlers): readonly Route[] 
 		text: (door, query) => {
 			const whole = door === 'socket' ? report() : reportForAll(report());
 			const member = query.get('member');
+			if (member === null) onWatched?.();
 			return toJsonText(member === null ? whole : reportForMember(whole, member));
 		},
 	},
-	{kind: 'query', path: '/metrics', doors: BOTH, contentType: METRICS_TYPE, query: metrics},
+	{
+		kind: 'query',
+		path: '/metrics',
+		doors: BOTH,
+		contentType: METRICS_TYPE,
+		query: async () => {
+			onWatched?.();
+			return metrics();
+		},
+	},
 ];
 
 /** Signed with the cluster's secret. */

@@ -156,6 +156,11 @@ export class Gate extends GateReader {
 		return changed;
 	}
 
+	/** Lets the time for which mutations wait at `switching` begin now. */
+	waitAnew(): void {
+		Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
+	}
+
 	/** Prolongs the lease of an open gate; called at each turn of the loop. */
 	renew(): void {
 		Atomics.store(this.cells, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);

@@ -111,7 +111,7 @@ export interface Overlay extends AsyncDisposable {
 	readonly records: JournalRing;
 	readonly versions: VersionTable;
 	stats(): OverlayStats;
-	/** For how many ms nobody has asked this filesystem anything. Each call looks, and only then is it seen that somebody has. */
+	/** For how many ms nobody has asked this filesystem anything, or waited for an answer. Each call looks, and only then is it seen that somebody has. */
 	readonly idleForMs: number;
 	/** Answered requests since the start, by opcode. */
 	readonly tallied: Session['tallied'];
@@ -337,9 +337,9 @@ class MountedOverlay implements Overlay {
 	}
 
 	get idleForMs(): number {
-		const {requests} = this.#session.stats();
+		const {requests, inFlight, parked} = this.#session.stats();
 		const nowMs = performance.now();
-		if (requests !== this.#requests) this.#usedAtMs = nowMs;
+		if (requests !== this.#requests || inFlight + parked > 0) this.#usedAtMs = nowMs;
 		this.#requests = requests;
 		return nowMs - this.#usedAtMs;
 	}

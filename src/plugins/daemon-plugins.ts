@@ -236,6 +236,10 @@ export class Plugins implements Validation {
 		this.#hooks.learn(records);
 	}
 
+	get hasHooks(): boolean {
+		return this.#hooks.all.length > 0;
+	}
+
 	/** Text of `.hekafs/rejected`. */
 	get rejected(): string {
 		return this.#rejections.text;

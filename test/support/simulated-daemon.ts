@@ -1,11 +1,11 @@
 /** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
 import {AllReady} from '../../src/heal/all-ready.ts';
 import {Changes, type Findings} from '../../src/heal/changes.ts';
-import {areHealthy, type Knowledge} from '../../src/heal/knowledge.ts';
+import {areHealthy, type Knowledge, setsIn} from '../../src/heal/knowledge.ts';
 import {Loop} from '../../src/heal/loop.ts';
 import {Node} from '../../src/heal/node.ts';
 import {PeerHandler} from '../../src/heal/peer-handler.ts';
-import {type GenerationMount, type PeerRequest, type Question} from '../../src/heal/ports.ts';
+import {type GenerationMount, type PeerRequest, type Question, type Told} from '../../src/heal/ports.ts';
 import {HekafsError} from '../../src/errors.ts';
 import {makeReport} from '../../src/http/reporter.ts';
 import {type SetChange} from '../../src/membership/change.ts';
@@ -109,9 +109,7 @@ export class Daemon {
 				copies: () => ({isChecked: true, copy: undefined, problem: undefined, complete: false}),
 			},
 			peers: {
-				post: async (peer, request, secret) => {
-					await this.#post(peer, request, secret);
-				},
+				post: async (peer, request, secret) => (await this.#post(peer, request, secret)) as Told,
 				ask: async (peer, change, question, secret) =>
 					(await this.#post(peer, {kind: 'change', change, question}, secret)) as Answer,
 				blames: async (peer, change, among, secret) => {
@@ -175,7 +173,7 @@ export class Daemon {
 	async handle(message: Message): Promise<unknown> {
 		switch (message.kind) {
 			case 'announce':
-				return this.peers.announce({set: message.set, reason: 'a change'});
+				return this.peers.announce({...message, reason: 'a change'});
 			case 'switching':
 				return this.peers.switching({set: message.set, reason: 'a change'});
 			case 'change':
@@ -312,10 +310,8 @@ export class Daemon {
 		return {
 			asked: this.#latest !== undefined,
 			members: answers.size,
-			sets: [...answers].flatMap(([node, answer]) =>
-				answer.kind === 'report' && answer.report.set !== null
-					? [{node, set: answer.report.set, unused: answer.report.unused === true}]
-					: [],
+			sets: setsIn(
+				[...answers.values()].flatMap(answer => (answer.kind === 'report' ? [answer.report] : [])),
 			),
 			acting: [...answers.values()].flatMap(answer =>
 				answer.kind === 'report' && answer.report.acting !== undefined ? [answer.report.acting] : [],

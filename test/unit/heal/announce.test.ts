@@ -39,7 +39,12 @@ test('writers wait 5 s at most for a node that hangs when it is told of the chan
 	const post = async (): Promise<void> => new Promise(() => undefined);
 	// The casts: as above.
 	const node = {ports: {now: clock.now, after: clock.after, peers: {post}}} as unknown as Node;
-	const context = {node, to: setOf(2, [1, 2]), secret: 'secret'} as unknown as ChangeContext;
+	const context = {
+		node,
+		to: setOf(2, [1, 2]),
+		secret: 'secret',
+		deferring: new Set(),
+	} as unknown as ChangeContext;
 	const startMs = clock.now();
 	await clock.settled(runStep(context, {kind: 'tellMembersSwitching', members: [uuidOf(3)]}), 60_000);
 	t.is(clock.now() - startMs, 5000);
@@ -47,7 +52,7 @@ test('writers wait 5 s at most for a node that hangs when it is told of the chan
 
 test('while the server set changes no lock is taken anew: a brick that stops at that moment would make it count as lost', async t => {
 	let taken = 0;
-	const overlay = {keepLocks: async () => Promise.resolve(++taken > 0)};
+	const overlay = {hasLocks: () => true, keepLocks: async () => Promise.resolve(++taken > 0)};
 	const locks = async (changing: boolean): Promise<unknown> => {
 		// The cast: as above; the request reads only these.
 		const node = {self: uuidOf(2), changing, ports: {overlay}} as unknown as Node;

@@ -14,7 +14,12 @@ const peers = (...filesystems: ReadonlyArray<typeof FS>) => ({
 	detached: false,
 	bricksDown: new Map(),
 	members: filesystems.length,
-	sets: filesystems.map((id, i) => ({node: uuidOf(i + 2), set: setOf(1, [i + 2], id), unused: false})),
+	sets: filesystems.map((id, i) => ({
+		node: uuidOf(i + 2),
+		set: setOf(1, [i + 2], id),
+		unused: false,
+		healthy: true,
+	})),
 });
 
 test('of two filesystems the one of more than half of all members goes on, and only that one', t => {

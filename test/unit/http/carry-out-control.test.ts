@@ -45,6 +45,7 @@ const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<rea
 	const lines: string[] = [];
 	// The cast: these are the parts that the request reaches.
 	const control = new DaemonControl({
+		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
 		journal: {
 			versionsOf: async () => Promise.resolve(own.map(versionOf)),
@@ -79,6 +80,7 @@ test('a log that is followed tells each record once, and does not end as if all 
 	const stopping = new AbortController();
 	// The cast: these are the parts that the request reaches.
 	const control = new DaemonControl({
+		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
 		journal: {
 			log: async () => Promise.resolve(found),
@@ -118,6 +120,7 @@ test('the history of a directory tells the names of its files for people, and ex
 	const kept = {path, hash: 'ab'.repeat(32), size: 1, mode: 0o600, uid: 0, gid: 0, counter: 1, timeMs: 0};
 	// The cast: these are the parts that the request reaches.
 	const control = new DaemonControl({
+		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
 		journal: {
 			versionsOf: async () => Promise.resolve([]),

@@ -53,6 +53,17 @@ test('a node that asks is told of one member, however many there are', async t =
 	});
 });
 
+test('monitoring counts as a watcher of the node, another node does not', async t => {
+	let watched = 0;
+	await using node = await startNode({onWatched: () => watched++});
+	const counts = [];
+	for (const path of [`/v1/status?member=${NODE_B}`, '/v1/status', '/metrics']) {
+		await (await fetch(url(node, path))).text();
+		counts.push(watched);
+	}
+	t.deepEqual(counts, [0, 1, 2]);
+});
+
 test('a question for the locks of all nodes arrives as one', async t => {
 	await using node = await startNode();
 	await peerPort(() => ['127.0.0.1'], node.port, NODE_B).post(

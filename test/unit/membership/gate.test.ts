@@ -29,6 +29,23 @@ test('open: admits with its generation and counts who is inside', t => {
 	t.is(gate.inFlight, 0);
 });
 
+test('after `waitAnew` a mutation waits again at a gate that has been `switching` for long', t => {
+	const clock = {now: 0};
+	const gate = new Gate(createGateBuffer(), () => clock.now);
+	// Each look at this reader's clock lets a millisecond pass.
+	const reader = new GateReader(gate.buffer, () => clock.now++);
+	const waitedMs = (): number => {
+		const startMs = clock.now;
+		t.is(reader.enter(10), 0);
+		return clock.now - startMs;
+	};
+	gate.set({...open, state: 'switching'});
+	clock.now = 60_000;
+	t.true(waitedMs() < 10);
+	gate.waitAnew();
+	t.true(waitedMs() >= 10);
+});
+
 test('it remembers when the filesystem was last whole', t => {
 	const {gate, reader} = gateAt({now: 0});
 	gate.set(open);

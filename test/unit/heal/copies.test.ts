@@ -1,0 +1,33 @@
+/** What the journals of other nodes tell the copy. In a large cluster the next look at the whole tree may be an hour away. */
+import {mkdtempSync, rmSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test from 'ava';
+import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts';
+import {KeptCopies} from '../../../src/heal/copies.ts';
+import {type Node} from '../../../src/heal/node.ts';
+import {type JournalRecord} from '../../../src/journal/format.ts';
+import {type Overlay} from '../../../src/overlay/overlay.ts';
+
+test('new records are taken over however old they are; missing ones cause a look at the whole tree', async t => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
+	const changed = createChangedRing();
+	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail, onChecked: () => undefined};
+	// The casts: these calls read nothing else of the overlay, the node and a record.
+	const copies = new KeptCopies(options, {changed} as Overlay, () => ({}) as unknown as Node);
+	const recordOf = (name: string, agoMs: number) =>
+		({errno: 0, timeMs: Date.now() - agoMs, path: Buffer.from(name), to: null}) as unknown as JournalRecord;
+	copies.learn([recordOf('past', 600_000), recordOf('recent', 1000)], false);
+	copies.learn([recordOf('while cut off', 600_000)], true);
+	copies.missed();
+	const {changes} = new ChangedRing(changed).takeFrom(0)!;
+	// The thread does not keep the process alive.
+	const alive = setInterval(() => undefined, 1000);
+	await copies.stop();
+	clearInterval(alive);
+	rmSync(directory, {recursive: true});
+	t.deepEqual(
+		changes.map(({name}) => name.toString()),
+		['recent', 'while cut off', ''],
+	);
+});
