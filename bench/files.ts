@@ -9,11 +9,11 @@ import {type Host} from '../native-tests/support/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--no-join] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--write]
 
-  --files N,N…  numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
-  --no-join     leave out the second config server, which takes longest
-  --write       put the table into docs/BENCHMARKS.md
+  --files N,N…    numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
+  --join-up-to N  with more files, leave out the second config server, which takes longest (default: 20000)
+  --write         put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench:files writes from here -->';
@@ -103,7 +103,7 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 const {values} = parseArgs({
 	options: {
 		files: {type: 'string', default: '100,2000'},
-		'no-join': {type: 'boolean', default: false},
+		'join-up-to': {type: 'string', default: '20000'},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
@@ -113,7 +113,7 @@ else {
 	const rows = [...HEADER];
 	for (const files of values.files.split(',').map(Number))
 		rows.push(
-			`| ${[files.toLocaleString('en'), ...(await measure(files, !values['no-join']))].join(' | ')} |`,
+			`| ${[files.toLocaleString('en'), ...(await measure(files, files <= Number(values['join-up-to'])))].join(' | ')} |`,
 		);
 	const text = rows.join('\n');
 	process.stdout.write(`\n${text}\n`);

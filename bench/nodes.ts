@@ -3,10 +3,11 @@
  * clusters of several sizes. The first three nodes are config servers.
  */
 import {readFileSync, writeFileSync} from 'node:fs';
+import {availableParallelism} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
-import {Cluster, config, ROOT, untilSentinel} from '../native-tests/support/cluster.ts';
+import {Cluster, config, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
@@ -26,7 +27,13 @@ const SERVERS = 3;
 const SETTLE_MS = 45_000;
 /** For each node that has just been started. */
 const CALM_MS = 500;
+/** For each node, all of which copy the initial values at once. */
+const COPY_MS = 1000;
 const CHANGE_LIMIT_MS = 300_000;
+/** The table has the median of these. */
+const CHANGES = ['retire', 'serve', 'retire'] as const;
+/** After this time without a request a node counts as idle (src/heal/node.ts). */
+const IDLE_MS = 15_000;
 /** From this size on something stands in for glusterd, which would cost more than all that is measured. */
 const MANY = 16;
 
@@ -76,15 +83,31 @@ const measure = async (
 	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
 };
 
-/** Prints when a file exists, and when the epoch is another one than at first: seconds since 1970, which all hosts of one machine agree on. */
-const FOLLOWER = `import os, sys, time
-read = lambda: open('${ROOT}/.hekafs/epoch').read()
-first = read()
+/**
+ * Looks for a file that does not exist yet, then waits for a signal and prints when it has found the file: seconds since 1970, which all
+ * hosts of one machine agree on. Fifty that looked all the time would keep two processors busy before the file is made.
+ */
+const READER = `import os, signal, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+assert not os.path.exists('${ROOT}/new-file')
 print('ready', flush=True)
-while not os.path.exists('${ROOT}/new-file'): time.sleep(0.1)
+signal.sigwait([signal.SIGUSR1])
+while not os.path.exists('${ROOT}/new-file'): time.sleep(0.02)
 print('seen', time.time(), flush=True)
-while read() == first: time.sleep(0.1)
-print('followed', time.time(), flush=True)`;
+signal.sigwait([signal.SIGUSR1])`;
+
+/** @returns the ms from the making of a file until all nodes have found it */
+const untilSeen = async (hosts: readonly Host[]): Promise<number> => {
+	const readers = await Promise.all(hosts.map(async host => host.spawn(['python3', '-c', READER])));
+	for (const reader of readers) await reader.waitForOutput(/ready/);
+	const madeMs = Date.now();
+	await hosts[0]!.shell(`echo >${ROOT}/new-file`);
+	for (const reader of readers) reader.signal('SIGUSR1');
+	const times: number[] = [];
+	for (const reader of readers) times.push(Number((await reader.waitForOutput(/seen (\S+)/))[1]) * 1000);
+	for (const reader of readers) await reader[Symbol.asyncDispose]();
+	return Math.max(...times) - madeMs;
+};
 
 /**
  * Writes to one open file again and again; when it is ended, prints the longest time between two successes in seconds. Other nodes seldom
@@ -105,9 +128,7 @@ while not ended:
     time.sleep(0.02)
 print('longest', longest, flush=True)`;
 
-interface Pace {
-	/** Until all nodes see a new file. */
-	readonly seenMs: number;
+interface Followed {
 	/** From the command until all nodes use the new server set. */
 	readonly followedMs: number;
 	/** The longest pause of a writer meanwhile. */
@@ -116,56 +137,65 @@ interface Pace {
 	readonly workMs: number;
 }
 
-/** Makes a file, and has the last config server leave, on all nodes at once. */
-const follow = async (hosts: readonly Host[]): Promise<Pace> => {
-	const followers = await Promise.all(hosts.map(async host => host.spawn(['python3', '-c', FOLLOWER])));
-	for (const follower of followers) await follower.waitForOutput(/ready/);
-	const latest = async (what: string): Promise<number> => {
-		const found = await Promise.all(
-			followers.map(async follower => follower.waitForOutput(new RegExp(`${what} (\\S+)`))),
-		);
-		return Math.max(...found.map(([, seconds]) => Number(seconds) * 1000));
-	};
-	const madeMs = Date.now();
-	await hosts[0]!.shell(`echo >${ROOT}/new-file`);
-	const seenMs = (await latest('seen')) - madeMs;
-	const writer = await hosts.at(-1)!.spawn(['python3', '-c', WRITER]);
+/** Changes the set by a command on the last config server, while the last node writes. */
+const follow = async (cluster: Cluster, command: 'retire' | 'serve'): Promise<Followed> => {
+	const {hosts} = cluster.lab;
+	const acting = hosts[SERVERS - 1]!;
+	const epoch = (await statusOf(acting)).set!.epoch + 1;
+	await using writer = await hosts.at(-1)!.spawn(['python3', '-c', WRITER]);
 	await writer.waitForOutput(/ready/);
+	await delay(IDLE_MS);
 	const workOf = (): readonly number[] =>
 		hosts.slice(SERVERS).map(host => ofProgram(processesOf(host), 'hekafsd', processorMs));
 	const before = workOf();
 	const beganMs = Date.now();
-	const {exitCode, stderr} = await hosts[SERVERS - 1]!.hfs(['retire'], {timeoutMs: CHANGE_LIMIT_MS});
-	if (exitCode !== 0) throw new Error(`hfs_config retire: ${stderr}`);
-	const followedMs = (await latest('followed')) - beganMs;
+	const {exitCode, stderr} = await acting.hfs([command], {timeoutMs: CHANGE_LIMIT_MS});
+	if (exitCode !== 0) throw new Error(`hfs_config ${command}: ${stderr}\n${cluster.outputOf(acting)}`);
+	// From the logs: to ask a node's filesystem would make it follow sooner.
+	const inUse = new RegExp(`^(\\S+) hekafsd: generation \\d+ in use, epoch ${epoch}$`, 'm');
+	const times: number[] = [];
+	for (const host of hosts) times.push(Date.parse((await cluster.daemon(host).waitForOutput(inUse))[1]!));
 	writer.signal('SIGTERM');
 	const [, longest] = await writer.waitForOutput(/longest (\S+)/);
+	if (writer.output().includes('Errno')) throw new Error(`a write has failed: ${writer.output()}`);
 	for (const host of hosts) await untilSentinel(host, 'healthy', true);
 	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
-	return {seenMs, followedMs, pauseMs: Number(longest) * 1000, workMs};
+	return {followedMs: Math.max(...times) - beganMs, pauseMs: Number(longest) * 1000, workMs};
 };
 
 const HEADER = [
-	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change |',
+	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
 ];
 
-const row = (count: number, {costs, busy}: Awaited<ReturnType<typeof measure>>, pace: Pace): string => {
+const percent = (share: number): string => `${(share * 100).toFixed(0)} %`;
+
+const row = (
+	count: number,
+	{costs, busy}: Awaited<ReturnType<typeof measure>>,
+	seenMs: number,
+	changes: readonly Followed[],
+): string => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
 	const of = (among: readonly Cost[], key: keyof Cost): string =>
 		among.length === 0 ? '–' : median(among.map(cost => cost[key])).toFixed(0);
-	const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`;
+	const seconds = (ms: number): string => `${(ms / 1000).toFixed(ms < 2000 ? 2 : 1)} s`;
 	const cells = [
 		of(servers, 'daemon'),
 		of(servers, 'brick'),
 		of(others, 'daemon'),
 		of(others, 'mount'),
 		of(others, 'mib'),
-		`${(busy * 100).toFixed(0)} %`,
-		seconds(pace.seenMs),
-		seconds(pace.followedMs),
-		seconds(pace.pauseMs),
-		seconds(pace.workMs),
+		percent(
+			costs.reduce((ms, {daemon, mount, brick}) => ms + daemon + mount + brick, 0) /
+				1000 /
+				availableParallelism(),
+		),
+		percent(busy),
+		seconds(seenMs),
+		...(['followedMs', 'pauseMs', 'workMs'] as const).map(key =>
+			seconds(median(changes.map(change => change[key]))),
+		),
 	];
 	return `| ${[count, ...cells].join(' | ')} |`;
 };
@@ -190,15 +220,20 @@ else {
 		await delay(count * CALM_MS);
 		for (const server of hosts.slice(0, SERVERS)) {
 			await config(server, 'serve');
-			// While all nodes follow on these few processors, a server may answer too late for the next change.
 			for (const host of hosts) await untilSentinel(host, 'healthy', true);
+			await delay(IDLE_MS);
 		}
-		await delay(SETTLE_MS);
+		await config(hosts[0]!, 'init');
+		await delay(SETTLE_MS + count * COPY_MS);
 		const rest = await measure(hosts, Number(values.seconds));
-		process.stderr.write(
-			`${count} nodes at rest: the machine is busy for ${(rest.busy * 100).toFixed(0)} %\n`,
-		);
-		rows.push(row(count, rest, await follow(hosts)));
+		process.stderr.write(`${count} nodes at rest: the machine is busy for ${percent(rest.busy)}\n`);
+		const seenMs = await untilSeen(hosts);
+		const changes: Followed[] = [];
+		for (const command of CHANGES) {
+			changes.push(await follow(cluster, command));
+			process.stderr.write(`${command}: ${JSON.stringify(changes.at(-1))}\n`);
+		}
+		rows.push(row(count, rest, seenMs, changes));
 		process.stdout.write(`${rows.at(-1)}\n`);
 	}
 	const text = rows.join('\n');

@@ -41,6 +41,8 @@ export const processesOf = (host: Host): readonly Process[] => {
 			// It has the memory of hekafsd, which would count twice.
 			if (readFileSync(`/proc/${name}/comm`, 'latin1') === 'hekafsd-anchor\n') return [];
 			const command = readFileSync(`/proc/${name}/cmdline`, 'latin1').replaceAll('\0', ' ');
+			// The lab runs each program below timeout(1), whose arguments name it.
+			if (command.startsWith('timeout ')) return [];
 			const program = PROGRAMS.find(([pattern]) => pattern.test(command))?.[1];
 			return program === undefined ? [] : [{pid: Number(name), program}];
 		} catch {
