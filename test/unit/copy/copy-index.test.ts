@@ -100,7 +100,8 @@ test('an index with some files changed is the same as the whole tree unpacked: p
 });
 
 test('an index that is released takes no memory any more', t => {
-	const names = new Map(Array.from({length: 5000}, (_, i) => [`name-${i}`, 1n]));
+	// Larger than the pool of small buffers, whose size differs between versions of Node.
+	const names = new Map(Array.from({length: Buffer.poolSize}, (_, i) => [`name-${i}`, 1n]));
 	const bytes = encode({root: 1n, nodes: new Map([[1n, directoryNode(1n, names)]])});
 	CopyIndex.parse(bytes)!.release();
 	t.is(bytes.buffer.byteLength, 0);
