@@ -39,6 +39,7 @@ test('writers wait 5 s at most for a node that hangs when it is told of the chan
 	const post = async (): Promise<void> => new Promise(() => undefined);
 	// The casts: as above.
 	const node = {ports: {now: clock.now, after: clock.after, peers: {post}}} as unknown as Node;
+	// The cast: of a change's context the step reads only these fields.
 	const context = {
 		node,
 		to: setOf(2, [1, 2]),

@@ -13,8 +13,9 @@ test('new records are taken over however old they are; missing ones cause a look
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createChangedRing();
 	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail, onChecked: () => undefined};
-	// The casts: these calls read nothing else of the overlay, the node and a record.
+	// The casts: of the overlay only its ring is read, and the node is not asked at all.
 	const copies = new KeptCopies(options, {changed} as Overlay, () => ({}) as unknown as Node);
+	// The cast: `learn` reads only these fields of a record.
 	const recordOf = (name: string, agoMs: number) =>
 		({errno: 0, timeMs: Date.now() - agoMs, path: Buffer.from(name), to: null}) as unknown as JournalRecord;
 	copies.learn([recordOf('past', 600_000), recordOf('recent', 1000)], false);
