@@ -1,16 +1,16 @@
 /**
  * The index of a copy, as bytes: its layout, and how files, names and attributes are found in it without unpacking.
  */
-import {MessageChannel} from 'node:worker_threads';
-import {crc32} from 'node:zlib';
+import {closeSync, fstatSync, openSync} from 'node:fs';
 import {STATX} from '../posix/statx.ts';
 import {type Xattr} from '../posix/xattr.ts';
+import {CheckedFile} from './checked-file.ts';
 import {type Content, type CopyNode, STATX_BYTES, TYPE, typeOf} from './node.ts';
 
 export const MAGIC = Buffer.from('HEKACOPY');
 export const VERSION = 1;
 /** A larger file is no index. */
-export const INDEX_MAX_BYTES = 512 << 20;
+const INDEX_MAX_BYTES = 512 << 20;
 
 /** Byte offsets in the header. */
 export const HEADER = {
@@ -29,6 +29,8 @@ export const HEADER = {
 	filesystem: 80, // 36 characters
 } as const;
 export const HEADER_BYTES = 128;
+/** Where the bytes begin that the checksum covers. */
+export const CHECKED_FROM = HEADER.crc + 4;
 const FILESYSTEM_CHARS = 36;
 
 /** Byte offsets in the record of a file, behind its attributes. */
@@ -87,33 +89,51 @@ export type Place = number;
 
 const NO_BYTES = Buffer.alloc(0);
 
-/** Reads an index in place. */
+/** Reads an index in its file, until it is closed. Methods throw DamagedFile when the disk has changed what they read. */
 export class CopyIndex {
-	readonly #bytes: Buffer;
+	readonly #file: CheckedFile;
+	readonly #header: Buffer;
+	/** Read at the first search: searches go all over it, and would push each page out that is kept. */
+	#table: Buffer | undefined;
 	readonly #at: Sections;
 	readonly #nodes: number;
 	readonly #slots: number;
 
-	private constructor(bytes: Buffer) {
-		this.#bytes = bytes;
-		this.#nodes = bytes.readUInt32LE(HEADER.nodes);
-		this.#slots = bytes.readUInt32LE(HEADER.slots);
-		this.#at = sectionsOf(this.#nodes, this.#slots, bytes.readUInt32LE(HEADER.names));
+	/** For an index that has just been written; `open` is for others. */
+	constructor(file: CheckedFile) {
+		this.#file = file;
+		this.#header = file.bytes(0, HEADER_BYTES);
+		this.#nodes = this.#header.readUInt32LE(HEADER.nodes);
+		this.#slots = this.#header.readUInt32LE(HEADER.slots);
+		this.#at = sectionsOf(this.#nodes, this.#slots, this.#header.readUInt32LE(HEADER.names));
 	}
 
-	/** @returns undefined when the bytes are not a complete index; the checksum covers all of them */
-	static parse(bytes: Buffer): CopyIndex | undefined {
-		if (bytes.length < HEADER_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return undefined;
-		if (bytes.readUInt32LE(HEADER.version) !== VERSION) return undefined;
-		if (crc32(bytes.subarray(HEADER.crc + 4)) !== bytes.readUInt32LE(HEADER.crc)) return undefined;
-		const index = new CopyIndex(bytes);
-		return index.#fits() ? index : undefined;
+	/** @returns undefined when the file can't be read or is no complete index; the checksum covers all of it */
+	static open(path: string): CopyIndex | undefined {
+		let fd;
+		try {
+			fd = openSync(path, 'r');
+			const index =
+				fstatSync(fd).size > INDEX_MAX_BYTES ? undefined : new CopyIndex(new CheckedFile(fd, CHECKED_FROM));
+			if (index !== undefined && index.#isComplete()) return index;
+		} catch {
+			// It is missing, too short or unreadable: no index either way.
+		}
+		if (fd !== undefined) closeSync(fd);
+		return undefined;
 	}
 
-	/** Whether the sections have the sizes that the header gives, and a search in the hash table ends. */
-	#fits(): boolean {
-		const slots = this.#slots;
-		return this.#at.blobs <= this.#bytes.length && slots > this.#nodes && (slots & (slots - 1)) === 0;
+	/** Whether the checksum is right, the sections have the sizes that the header gives, and a search in the hash table ends. */
+	#isComplete(): boolean {
+		const [header, slots] = [this.#header, this.#slots];
+		return (
+			header.subarray(0, MAGIC.length).equals(MAGIC) &&
+			header.readUInt32LE(HEADER.version) === VERSION &&
+			header.readUInt32LE(HEADER.crc) === this.#file.crc &&
+			this.#at.blobs <= this.#file.length &&
+			slots > this.#nodes &&
+			(slots & (slots - 1)) === 0
+		);
 	}
 
 	get files(): number {
@@ -121,10 +141,10 @@ export class CopyIndex {
 	}
 	/** Of all contents. */
 	get contentBytes(): number {
-		return this.#bytes.readDoubleLE(HEADER.bytes);
+		return this.#header.readDoubleLE(HEADER.bytes);
 	}
 	get facts(): IndexFacts {
-		const b = this.#bytes;
+		const b = this.#header;
 		return {
 			checkedMs: b.readDoubleLE(HEADER.checkedMs),
 			updatedMs: b.readDoubleLE(HEADER.updatedMs),
@@ -145,11 +165,11 @@ export class CopyIndex {
 		return (place - this.#at.nodes) / NODE_BYTES;
 	}
 	inoAt(place: Place): bigint {
-		return this.#bytes.readBigUInt64LE(place + STATX.ino);
+		return this.#file.u64(place + STATX.ino);
 	}
 
 	root(): Place {
-		const found = this.find(this.#bytes.readBigUInt64LE(HEADER.root));
+		const found = this.find(this.#header.readBigUInt64LE(HEADER.root));
 		if (found === undefined) throw new Error('BUG: an index without its root');
 		return found;
 	}
@@ -159,27 +179,28 @@ export class CopyIndex {
 		const signed = BigInt.asIntN(64, ino);
 		const low = Number(BigInt.asIntN(32, signed));
 		const high = Number(signed >> 32n);
+		const table = (this.#table ??= this.#file.bytes(this.#at.slots, this.#slots * 4));
 		let slot = slotOf(low, high, this.#slots);
 		for (;;) {
-			const found = this.#bytes.readUInt32LE(this.#at.slots + slot * 4);
+			const found = table.readUInt32LE(slot * 4);
 			if (found === 0) return undefined;
 			const place = this.#at.nodes + (found - 1) * NODE_BYTES;
-			if (this.#bytes.readBigUInt64LE(place + STATX.ino) === ino) return place;
+			if (this.#file.u64(place + STATX.ino) === ino) return place;
 			slot = (slot + 1) & (this.#slots - 1);
 		}
 	}
 
 	/** Puts the attributes into the front of `into` and zeros behind. */
 	attributes(place: Place, into: Buffer): void {
-		this.#bytes.copy(into, 0, place, place + STATX_BYTES);
+		this.#file.copy(place, STATX_BYTES, into, 0);
 		into.fill(0, STATX_BYTES);
 	}
 
 	content(place: Place): Content {
 		return {
-			offset: this.#bytes.readDoubleLE(place + NODE.contentOffset),
-			length: this.#bytes.readDoubleLE(place + NODE.contentLength),
-			crc: this.#bytes.readUInt32LE(place + NODE.crc),
+			offset: this.#file.f64(place + NODE.contentOffset),
+			length: this.#file.f64(place + NODE.contentLength),
+			crc: this.#file.u32(place + NODE.crc),
 		};
 	}
 
@@ -187,9 +208,9 @@ export class CopyIndex {
 		return this.#blob(place + NODE.target, place + NODE.targetBytes);
 	}
 
-	/** The file's record as it stands in the index. */
-	record(place: Place): Buffer {
-		return this.#bytes.subarray(place, place + NODE_BYTES);
+	/** Copies the file's record, as it stands in the index, to that offset of `into`. */
+	copyRecord(place: Place, into: Buffer, at: number): void {
+		this.#file.copy(place, NODE_BYTES, into, at);
 	}
 
 	packedXattrs(place: Place): Buffer {
@@ -209,31 +230,30 @@ export class CopyIndex {
 	}
 
 	nameCount(place: Place): number {
-		return this.#bytes.readUInt32LE(place + NODE.nameCount);
+		return this.#file.u32(place + NODE.nameCount);
 	}
 
 	/** @param position from 0 to below `nameCount` */
 	nameAt(place: Place, position: number): {readonly name: Buffer; readonly place: Place} {
 		const entry = this.#entry(place, position);
-		const start = this.#at.blobs + this.#bytes.readUInt32LE(entry + NAME.blob);
 		return {
-			name: this.#bytes.subarray(start, start + this.#bytes.readUInt32LE(entry + NAME.length)),
+			name: this.#blob(entry + NAME.blob, entry + NAME.length),
 			place: this.childAt(place, position),
 		};
 	}
 
 	/** As `nameAt`, without the name. */
 	childAt(place: Place, position: number): Place {
-		return this.placeOf(this.#bytes.readUInt32LE(this.#entry(place, position) + NAME.node));
+		return this.placeOf(this.#file.u32(this.#entry(place, position) + NAME.node));
 	}
 
 	#entry(place: Place, position: number): number {
-		return this.#at.names + (this.#bytes.readUInt32LE(place + NODE.firstName) + position) * NAME_BYTES;
+		return this.#at.names + (this.#file.u32(place + NODE.firstName) + position) * NAME_BYTES;
 	}
 
 	/** Bytes of all names, links and extended attributes. */
 	get blobBytes(): number {
-		return this.#bytes.length - this.#at.blobs;
+		return this.#file.length - this.#at.blobs;
 	}
 
 	lookup(directory: Place, name: Buffer): Place | undefined {
@@ -249,9 +269,9 @@ export class CopyIndex {
 		return undefined;
 	}
 
-	/** One file, unpacked. It shares no memory with the index. */
+	/** One file, unpacked. */
 	unpack(place: Place): CopyNode {
-		const statx = Buffer.from(this.#bytes.subarray(place, place + STATX_BYTES));
+		const statx = this.#file.bytes(place, STATX_BYTES);
 		const type = typeOf(statx);
 		const children = type === TYPE.directory ? new Map<string, bigint>() : undefined;
 		for (let position = 0; position < this.nameCount(place); position++) {
@@ -261,32 +281,19 @@ export class CopyIndex {
 		return {
 			statx,
 			content: type === TYPE.regular ? this.content(place) : undefined,
-			target: type === TYPE.symlink ? Buffer.from(this.target(place)) : undefined,
-			xattrs: this.xattrs(place).map(({name, value}) => ({
-				name: Buffer.from(name),
-				value: Buffer.from(value),
-			})),
+			target: type === TYPE.symlink ? this.target(place) : undefined,
+			xattrs: this.xattrs(place),
 			children,
 		};
 	}
 
-	/**
-	 * Gives the memory back now; the index can't be read afterwards. The garbage collector would wait for 64 MiB of them, and a follower
-	 * makes one for each change.
-	 */
-	release(): void {
-		const {buffer, byteOffset} = this.#bytes;
-		// A small index lies in a pool, with other buffers.
-		if (byteOffset !== 0 || buffer.byteLength < Buffer.poolSize * 2) return;
-		// What is sent to a closed port is freed. Node 20 has no ArrayBuffer.prototype.transfer.
-		const {port1} = new MessageChannel();
-		port1.close();
-		port1.postMessage(null, [buffer as ArrayBuffer]);
+	close(): void {
+		this.#file.close();
 	}
 
-	#blob(at: number, lengthAt: number): Buffer {
-		const start = this.#at.blobs + this.#bytes.readUInt32LE(at);
-		const length = this.#bytes.readUInt32LE(lengthAt);
-		return length === 0 ? NO_BYTES : this.#bytes.subarray(start, start + length);
+	/** @param offsetAt where its offset stands; `lengthAt` likewise */
+	#blob(offsetAt: number, lengthAt: number): Buffer {
+		const length = this.#file.u32(lengthAt);
+		return length === 0 ? NO_BYTES : this.#file.bytes(this.#at.blobs + this.#file.u32(offsetAt), length);
 	}
 }

@@ -3,11 +3,13 @@
  * publishes the copy.
  */
 import {type Changed, type ChangedRing} from './changed-ring.ts';
+import {DamagedFile} from './checked-file.ts';
 import {type CopyIndex} from './copy-index.ts';
+import {freeBuffers} from './garbage.ts';
 import {type FollowerData, type FollowerReport, type Turn} from './protocol.ts';
 import {Scan, ScanEnd, tooMuchContent} from './scan.ts';
 import {type CopyStore} from './store.ts';
-import {type CopyTree, pathsOf, Reachable, treeOf} from './tree.ts';
+import {type CopyTree, hasMoreContent, pathsOf, treeOf} from './tree.ts';
 
 /** A program usually makes several changes at once; this waits for the rest of them. */
 const GATHER_MS = 20;
@@ -244,7 +246,7 @@ export class Follow {
 			this.#follow();
 			this.#makeDurable();
 		}
-		this.#index?.release();
+		this.#index?.close();
 	}
 
 	/** The newest copy, if it is of this filesystem: inode numbers of another one mean other files. */
@@ -318,6 +320,7 @@ export class Follow {
 		return this.#turn.isOf(this.#data.follower);
 	}
 
+	/** Called after each piece of work. */
 	#tell(): void {
 		const index = this.#index;
 		const {filesystem} = index?.facts ?? {filesystem: ''};
@@ -341,6 +344,7 @@ export class Follow {
 			lookDueMs: Date.now() + Math.round(this.#pace.nextLookMs - performance.now()),
 			taken: this.#taken,
 		});
+		freeBuffers();
 	}
 
 	#guarded(look: () => Done): Done | 'failed' | 'too large' {
@@ -350,12 +354,19 @@ export class Follow {
 			const tooLarge = error instanceof ScanEnd && error.why === 'too large';
 			if (!(error instanceof ScanEnd)) this.#problem = error instanceof Error ? error.message : String(error);
 			else if (tooLarge) this.#problem = error.message;
+			if (error instanceof DamagedFile) this.#beginAnew();
 			// A tree that was too large would be too large again. After any other failure, the changes are still to be taken over.
 			if (tooLarge) this.#dealtWith(this.#ring.head, false);
 			// The loop watches the mount, and reports its loss.
 			if (this.#live()) this.#turn.write(this.#data.follower, () => this.#store.forget());
 			return tooLarge ? 'too large' : 'failed';
 		}
+	}
+
+	/** Gives up the newest copy: the next report names none, and the next look reads all files. */
+	#beginAnew(): void {
+		this.#index?.close();
+		this.#index = undefined;
 	}
 
 	/** @param live whether to go on; called for each name */
@@ -390,7 +401,7 @@ export class Follow {
 			filesystem: this.#data.filesystem,
 		};
 		this.#index = this.#write(() => this.#store.publish(tree, facts, this.#turn.served, !looking));
-		if (before !== this.#compared) before?.release();
+		if (before !== this.#compared) before?.close();
 		this.#durableAtMs = Math.min(this.#durableAtMs, performance.now() + DURABLE_AFTER_MS);
 	}
 
@@ -435,7 +446,7 @@ export class Follow {
 			return this.#withScan(look, live);
 		} finally {
 			this.#compared = undefined;
-			if (compared !== this.#index) compared?.release();
+			if (compared !== this.#index) compared?.close();
 		}
 	}
 
@@ -474,8 +485,7 @@ export class Follow {
 		return this.#withScan(scan => {
 			const {unknown, sought} = takeOver(scan, tree, changed, this.#nameless);
 			this.#sought.push(...sought);
-			if (new Reachable(tree).contentBytes > this.#data.limitBytes)
-				throw tooMuchContent(this.#data.limitBytes);
+			if (hasMoreContent(tree, this.#data.limitBytes)) throw tooMuchContent(this.#data.limitBytes);
 			if (unknown) return 'unknown place';
 			return scan.unreadable + scan.unsettled > 0 ? 'unread' : 'partly';
 		});

@@ -5,10 +5,10 @@
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
-import {CopyIndex, HEADER, HEADER_BYTES, INDEX_MAX_BYTES, type IndexFacts} from './copy-index.ts';
-import {encodeIndex} from './encode-index.ts';
+import {CopyIndex, HEADER, HEADER_BYTES, type IndexFacts} from './copy-index.ts';
 import {type Content} from './node.ts';
 import {type CopyTree, Reachable} from './tree.ts';
+import {writeAt, writeIndex} from './write-index.ts';
 
 export const indexPath = (directory: string, serial: number): string => join(directory, `index-${serial}`);
 export const packPath = (directory: string, pack: number): string => join(directory, `pack-${pack}`);
@@ -26,17 +26,6 @@ const numbersOf = (directory: string, prefix: string): number[] =>
 			new RegExp(`^${prefix}-\\d{1,9}$`).test(name) ? [Number(name.slice(prefix.length + 1))] : [],
 		)
 		.sort((a, b) => b - a);
-
-/** @returns undefined when there is no whole index of that number */
-export const readIndex = (directory: string, serial: number): CopyIndex | undefined => {
-	try {
-		const path = indexPath(directory, serial);
-		if (fs.statSync(path).size > INDEX_MAX_BYTES) return undefined;
-		return CopyIndex.parse(fs.readFileSync(path));
-	} catch {
-		return undefined;
-	}
-};
 
 /** CRC-32 of a piece of an open file. @param chunk is read into */
 const crcOf = (fd: number, {offset, length}: Content, chunk: Buffer): number | undefined => {
@@ -78,14 +67,17 @@ export class CopyStore {
 		fs.chmodSync(directory, 0o700);
 	}
 
-	/** The newest complete copy, to be updated; undefined when there is none. */
+	/** The newest complete copy, to be updated and closed; undefined when there is none. */
 	open(): CopyIndex | undefined {
 		const serials = numbersOf(this.#directory, 'index');
 		// Numbers are never used again, even those of damaged copies.
 		this.serial = serials[0] ?? 0;
 		for (const serial of serials) {
-			const index = readIndex(this.#directory, serial);
-			if (index === undefined || !this.#isWhole(index)) continue;
+			const index = CopyIndex.open(indexPath(this.#directory, serial));
+			if (index === undefined || !this.#isWhole(index)) {
+				index?.close();
+				continue;
+			}
 			// The newer ones are damaged.
 			if (serial !== this.serial)
 				fs.copyFileSync(indexPath(this.#directory, serial), indexPath(this.#directory, ++this.serial));
@@ -100,8 +92,7 @@ export class CopyStore {
 	/** Adds bytes to the pack. @returns where they are */
 	append(bytes: Buffer): number {
 		const at = this.#end;
-		for (let done = 0; done < bytes.length;)
-			done += fs.writeSync(this.#packFd, bytes, done, bytes.length - done, at + done);
+		writeAt(this.#packFd, bytes, at);
 		this.#end += bytes.length;
 		return at;
 	}
@@ -116,7 +107,7 @@ export class CopyStore {
 	 * Makes the tree the newest copy; `makeDurable` syncs it to the disk.
 	 * @param served the copy that is being read, which stays
 	 * @param mayMove whether contents may move to another pack
-	 * @returns the new copy
+	 * @returns the new copy, to be closed
 	 */
 	publish(
 		tree: CopyTree,
@@ -129,20 +120,16 @@ export class CopyStore {
 		const temporary = join(this.#directory, 'index.new');
 		const files = new Reachable(tree);
 		const isMostlyGarbage = end - files.contentBytes > Math.max(GARBAGE_MIN, files.contentBytes / 2);
-		let bytes: Buffer;
+		let index: CopyIndex | undefined;
 		try {
-			bytes =
+			index =
 				mayMove && isMostlyGarbage
-					? this.#compact(files, facts)
-					: encodeIndex(files, {...facts, pack, packBytes: end});
-			const fd = fs.openSync(temporary, 'w', 0o600);
-			try {
-				// Unlike writeSync, it fails when the disk has no space for all of it.
-				fs.writeFileSync(fd, bytes);
-			} finally {
-				fs.closeSync(fd);
-			}
+					? this.#compact(temporary, files, facts)
+					: writeIndex(temporary, files, {...facts, pack, packBytes: end});
+			this.#removeOld(served);
+			fs.renameSync(temporary, indexPath(this.#directory, serial));
 		} catch (error) {
+			index?.close();
 			// There is no space for both packs. The old one has what the newest index uses.
 			if (this.#pack !== pack) {
 				this.#usePack(pack, end);
@@ -151,12 +138,8 @@ export class CopyStore {
 			}
 			throw error;
 		}
-		fs.renameSync(temporary, indexPath(this.#directory, serial));
 		this.serial = serial;
 		this.#published = this.#end;
-		this.#removeOld(served);
-		const index = CopyIndex.parse(bytes);
-		if (index === undefined) throw new Error('BUG: an index that can not be read back');
 		return index;
 	}
 
@@ -214,9 +197,9 @@ export class CopyStore {
 
 	/**
 	 * Moves the contents in use to a new pack.
-	 * @returns the index, with the new places
+	 * @param path where the index with the new places is written
 	 */
-	#compact(files: Reachable, facts: Omit<IndexFacts, 'pack' | 'packBytes'>): Buffer {
+	#compact(path: string, files: Reachable, facts: Omit<IndexFacts, 'pack' | 'packBytes'>): CopyIndex {
 		const old = fs.openSync(packPath(this.#directory, this.#pack), 'r');
 		const chunk = Buffer.alloc(CHUNK);
 		const move = (offset: number, length: number): number => {
@@ -230,15 +213,16 @@ export class CopyStore {
 		};
 		try {
 			this.#usePack(this.#pack + 1, 0);
-			return encodeIndex(files, {...facts, pack: this.#pack, packBytes: files.contentBytes}, move);
+			return writeIndex(path, files, {...facts, pack: this.#pack, packBytes: files.contentBytes}, move);
 		} finally {
 			fs.closeSync(old);
 		}
 	}
 
+	/** Called before a new index gets its name. */
 	#removeOld(served: number): void {
 		const serials = numbersOf(this.#directory, 'index');
-		const kept = serials.filter((serial, i) => i <= KEPT || serial === served || serial === this.#durable);
+		const kept = serials.filter((serial, i) => i < KEPT || serial === served || serial === this.#durable);
 		for (const serial of serials)
 			if (!kept.includes(serial)) fs.rmSync(indexPath(this.#directory, serial), {force: true});
 		const packs = new Set(kept.map(serial => readHeaderPack(indexPath(this.#directory, serial))));

@@ -129,3 +129,10 @@ export class Reachable {
 		this.#numbers[id] = ++this.count;
 	}
 }
+
+/** Whether the files of a tree have more content than that. Goes through all of them only when the tree is near the limit. */
+export const hasMoreContent = (tree: CopyTree, limitBytes: number): boolean => {
+	let atMost = tree.base?.contentBytes ?? 0;
+	for (const {content} of tree.nodes.values()) atMost += content?.length ?? 0;
+	return atMost > limitBytes && new Reachable(tree).contentBytes > limitBytes;
+};

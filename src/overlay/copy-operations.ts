@@ -4,6 +4,7 @@ import {ERRNO} from '../posix/errno.ts';
 import {F, flock, LOCK, ofdSetLock} from '../posix/locks.ts';
 import {O} from '../posix/files.ts';
 import {STATX} from '../posix/statx.ts';
+import {DamagedFile} from '../copy/checked-file.ts';
 import {type CopyIndex, type Place} from '../copy/copy-index.ts';
 import {copyGeneration, copyOf} from './copy-generation.ts';
 import {type Context} from './context.ts';
@@ -48,14 +49,19 @@ export const copyOperations = (
 	const {handles, held, bindings, root} = ctx;
 	const names = new GivenNames(handles);
 
-	/** Runs `use` with the copy's record of the node; -ESTALE when the copy lacks the file, -EIO when there is no copy. */
+	/** Runs `use` with the copy's record of the node; -ESTALE when the copy lacks the file, -EIO when there is no copy, or the disk has damaged it. */
 	const withNode = <T>(nodeid: number, use: (index: CopyIndex, place: Place) => T): T | number => {
 		const index = view.open(copyOf(root.generation));
 		if (index === undefined) return -EIO;
-		const place = nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
-		if (place === undefined) return -ESTALE;
-		index.attributes(place, ctx.statx);
-		return use(index, place);
+		try {
+			const place = nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
+			if (place === undefined) return -ESTALE;
+			index.attributes(place, ctx.statx);
+			return use(index, place);
+		} catch (error) {
+			if (error instanceof DamagedFile) return -EIO;
+			throw error;
+		}
 	};
 	const typeNow = (): number => ctx.statx.readUInt16LE(STATX.mode) & S_IFMT;
 

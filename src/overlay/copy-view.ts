@@ -1,18 +1,26 @@
-/** One thread's view of the copy that is served: its index in memory, its contents by descriptor. */
+/** One thread's view of the copy that is served: its index and its contents, both open. */
 import {closeSync, openSync} from 'node:fs';
 import {pread} from '../posix/files.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
-import {type CopyIndex} from '../copy/copy-index.ts';
-import {packPath, readIndex} from '../copy/store.ts';
+import {DamagedFile} from '../copy/checked-file.ts';
+import {CopyIndex} from '../copy/copy-index.ts';
+import {indexPath, packPath} from '../copy/store.ts';
 import {type Content} from '../copy/node.ts';
 
 /** @returns attributes of the copy's root; undefined when there is no such copy */
 export const rootOfCopy = (directory: string | undefined, serial: number): Buffer | undefined => {
-	const index = directory === undefined ? undefined : readIndex(directory, serial);
+	const index = directory === undefined ? undefined : CopyIndex.open(indexPath(directory, serial));
 	if (index === undefined) return undefined;
 	const attributes = Buffer.alloc(STATX_SIZE);
-	index.attributes(index.root(), attributes);
-	return attributes;
+	try {
+		index.attributes(index.root(), attributes);
+		return attributes;
+	} catch (error) {
+		if (error instanceof DamagedFile) return undefined;
+		throw error;
+	} finally {
+		index.close();
+	}
 };
 
 export class CopyView {
@@ -31,15 +39,17 @@ export class CopyView {
 	open(serial: number): CopyIndex | undefined {
 		if (serial === this.#serial) return this.#index;
 		if (this.#directory === undefined) return undefined;
-		const index = readIndex(this.#directory, serial);
+		const index = CopyIndex.open(indexPath(this.#directory, serial));
 		if (index === undefined) return undefined;
 		let fd;
 		try {
 			fd = openSync(packPath(this.#directory, index.facts.pack), 'r');
 		} catch {
+			index.close();
 			return undefined;
 		}
 		if (this.#fd >= 0) closeSync(this.#fd);
+		this.#index?.close();
 		this.#serial = serial;
 		this.#index = index;
 		this.#fd = fd;

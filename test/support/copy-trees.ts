@@ -1,4 +1,8 @@
-/** Nodes of a copy, made up. */
+/** Nodes of a copy, made up, and indexes of them. */
+import {mkdtempSync, rmSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {type ExecutionContext} from 'ava';
 import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
 import {type CopyNode, keepAttributes, TYPE} from '../../src/copy/node.ts';
 
@@ -24,3 +28,10 @@ export const copyNode = (
 
 export const directoryNode = (ino: bigint, children: ReadonlyMap<string, bigint>): CopyNode =>
 	copyNode(ino, TYPE.directory, {children});
+
+/** @returns a name for an index, in a directory that is removed after the test */
+export const scratchIndex = (t: ExecutionContext): string => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-index-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	return join(directory, 'index');
+};

@@ -6,8 +6,8 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts';
 import {Copies, leftOff} from '../../../src/copy/copies.ts';
-import {type CopyIndex} from '../../../src/copy/copy-index.ts';
-import {packPath, readIndex} from '../../../src/copy/store.ts';
+import {CopyIndex} from '../../../src/copy/copy-index.ts';
+import {indexPath, packPath} from '../../../src/copy/store.ts';
 import {descriptorsTo} from '../../support/descriptors.ts';
 
 const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
@@ -51,12 +51,14 @@ const following = (
 /** The content of a path in the newest copy; undefined: no such file. */
 const contentIn = (directory: string, copies: Copies, ...path: string[]): string | undefined => {
 	const serial = copies.newestOf(FILESYSTEM)?.serial;
-	const index: CopyIndex | undefined = serial === undefined ? undefined : readIndex(directory, serial);
+	const index = serial === undefined ? undefined : CopyIndex.open(indexPath(directory, serial));
 	if (index === undefined) return undefined;
 	let at: number | undefined = index.root();
 	for (const name of path) at = at === undefined ? undefined : index.lookup(at, Buffer.from(name));
-	if (at === undefined) return undefined;
-	const {offset, length} = index.content(at);
+	const content = at === undefined ? undefined : index.content(at);
+	index.close();
+	if (content === undefined) return undefined;
+	const {offset, length} = content;
 	return fs
 		.readFileSync(packPath(directory, index.facts.pack))
 		.subarray(offset, offset + length)
@@ -297,4 +299,22 @@ test('everything is looked at although places that the copy does not know are to
 	fs.writeFileSync(join(f.tree, 'd', 'f'), 'two');
 	await until(t, 'the next look', () => contentIn(f.directory, f.copies, 'd', 'f') === 'two');
 	t.true(made > 0);
+});
+
+test('an index that the disk damages while it is followed is made anew from the tree', async t => {
+	const f = following(t, undefined, undefined, RARE_LOOKS_MS);
+	// More records than the follower keeps in memory.
+	for (let i = 0; i < 8000; i++) fs.symlinkSync('f', join(f.tree, 'd', String(i)));
+	await f.copies.follow({path: f.tree}, FILESYSTEM);
+	await until(t, 'a quiet copy', () => f.copies.newestOf(FILESYSTEM)?.quiet === true);
+	const path = indexPath(f.directory, f.copies.newestOf(FILESYSTEM)!.serial);
+	const bytes = fs.readFileSync(path);
+	fs.writeFileSync(path, bytes.fill(0, bytes.length >> 1), {flag: 'r+'});
+	fs.writeFileSync(join(f.tree, 'new'), 'told');
+	f.ring.noteName(f.ino('.'), Buffer.from('new'));
+	await until(t, 'the new file', () => contentIn(f.directory, f.copies, 'new') === 'told');
+	t.is(f.copies.newestOf(FILESYSTEM)!.files, 8004);
+	t.is(contentIn(f.directory, f.copies, 'd', 'f'), 'one');
+	t.is(f.copies.state.problem, undefined);
+	t.is(descriptorsTo(f.directory), 2, 'one index and the pack');
 });

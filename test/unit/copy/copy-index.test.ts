@@ -1,7 +1,10 @@
 /** The index of a copy: what is encoded is read back, and nothing else is. */
+import {readFileSync, writeFileSync} from 'node:fs';
+import {isDeepStrictEqual} from 'node:util';
 import {crc32} from 'node:zlib';
 import test from 'ava';
 import fc from 'fast-check';
+import {DamagedFile} from '../../../src/copy/checked-file.ts';
 import {
 	CopyIndex,
 	HEADER,
@@ -10,10 +13,11 @@ import {
 	MAGIC,
 	VERSION,
 } from '../../../src/copy/copy-index.ts';
-import {encodeIndex} from '../../../src/copy/encode-index.ts';
 import {type CopyNode, TYPE} from '../../../src/copy/node.ts';
 import {type CopyTree, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
-import {copyNode, directoryNode} from '../../support/copy-trees.ts';
+import {writeIndex} from '../../../src/copy/write-index.ts';
+import {copyNode, directoryNode, scratchIndex} from '../../support/copy-trees.ts';
+import {descriptorsTo} from '../../support/descriptors.ts';
 
 const FACTS: IndexFacts = {
 	checkedMs: 1.5e12,
@@ -70,7 +74,11 @@ const trees: fc.Arbitrary<CopyTree> = fc
 const sorted = (tree: CopyTree) =>
 	[...tree.nodes].sort(([a], [b]) => Number(a > b) - Number(a < b)).map(([, node]) => node);
 
-const encode = (tree: CopyTree): Buffer => encodeIndex(new Reachable(tree), FACTS);
+/** @returns the index as another process finds it */
+const written = (path: string, tree: CopyTree): CopyIndex => {
+	writeIndex(path, new Reachable(tree), FACTS).close();
+	return CopyIndex.open(path)!;
+};
 
 const unpackedNodes = (index: CopyIndex): CopyTree['nodes'] =>
 	new Map(
@@ -82,36 +90,66 @@ const unpackedNodes = (index: CopyIndex): CopyTree['nodes'] =>
 const unpacked = (index: CopyIndex): CopyTree => ({root: treeOf(index).root, nodes: unpackedNodes(index)});
 
 test('an index with some files changed is the same as the whole tree unpacked: paths, sizes, and the next index', t => {
+	const path = scratchIndex(t);
 	fc.assert(
 		fc.property(trees, trees, fc.infiniteStream(fc.boolean()), (before, other, coins) => {
 			// Both trees have the same numbers for their directories: some are replaced, and name files that are not there.
 			const nodes = new Map([...other.nodes].filter(() => coins.next().value === true));
-			const packed: CopyTree = {root: 1n, base: CopyIndex.parse(encode(before)), nodes};
+			const packed: CopyTree = {root: 1n, base: written(path, before), nodes};
 			const whole: CopyTree = {root: 1n, nodes: new Map([...before.nodes, ...nodes])};
 			for (const ino of whole.nodes.keys())
 				t.deepEqual(pathsOf(packed, ino).toSorted(), pathsOf(whole, ino).toSorted());
-			const [next, wanted] = [packed, whole].map(tree => CopyIndex.parse(encode(tree))!);
+			const [next, wanted] = [packed, whole].map((tree, i) => written(`${path}-${i}`, tree));
 			t.deepEqual(sorted(unpacked(next!)), sorted(unpacked(wanted!)));
 			t.is(next!.contentBytes, wanted!.contentBytes);
 			t.is(next!.blobBytes, wanted!.blobBytes);
+			for (const index of [packed.base, next, wanted]) index!.close();
 		}),
 		{numRuns: 200},
 	);
 });
 
-test('an index that is released takes no memory any more', t => {
-	// Larger than the pool of small buffers, whose size differs between versions of Node.
-	const names = new Map(Array.from({length: Buffer.poolSize}, (_, i) => [`name-${i}`, 1n]));
-	const bytes = encode({root: 1n, nodes: new Map([[1n, directoryNode(1n, names)]])});
-	CopyIndex.parse(bytes)!.release();
-	t.is(bytes.buffer.byteLength, 0);
+/** Several times what an open index keeps in memory. Some names, and the one long attribute, lie across the ends of pages. */
+const largeTree = (): CopyTree => {
+	const inos = Array.from({length: 20_000}, (_, i) => BigInt(i + 2));
+	const value = Buffer.from(Array.from({length: 60_000}, (_, i) => i % 251));
+	const xattrsOf = (ino: bigint) => (ino === 2n ? [{name: Buffer.from('user.long'), value}] : []);
+	const links = inos.map(
+		ino =>
+			[ino, copyNode(ino, TYPE.symlink, {target: Buffer.from(`to-${ino}`), xattrs: xattrsOf(ino)})] as const,
+	);
+	return {
+		root: 1n,
+		nodes: new Map([[1n, directoryNode(1n, new Map(inos.map(ino => [`name-${ino}`, ino])))], ...links]),
+	};
+};
+
+test('a large index is read back, and copied to the next one, though little of it is in memory', t => {
+	const [path, tree] = [scratchIndex(t), largeTree()];
+	const first = written(path, tree);
+	const next = written(`${path}-next`, treeOf(first));
+	t.true(isDeepStrictEqual(unpacked(next), tree));
+	first.close();
+	next.close();
+});
+
+test('what changes on the disk while an index is open is an error, never an answer', t => {
+	const [path, tree] = [scratchIndex(t), largeTree()];
+	const flip = (bytes: Buffer): Buffer => bytes.fill(bytes.at(-1)! ^ 1, bytes.length - 1);
+	for (const damage of [flip, (bytes: Buffer) => bytes.subarray(0, -1)]) {
+		const index = written(path, tree);
+		writeFileSync(path, damage(readFileSync(path)));
+		t.throws(() => unpacked(index), {instanceOf: DamagedFile});
+		t.throws(() => unpacked(index), {instanceOf: DamagedFile}, 'nor the second time');
+		index.close();
+	}
 });
 
 test('what is encoded is read back: files, names, contents, links, attributes', t => {
+	const path = scratchIndex(t);
 	fc.assert(
 		fc.property(trees, tree => {
-			const index = CopyIndex.parse(encode(tree));
-			if (index === undefined) throw new Error('not parsed');
+			const index = written(path, tree);
 			t.deepEqual(index.facts, FACTS);
 			const back = unpacked(index);
 			t.is(back.root, tree.root);
@@ -125,6 +163,7 @@ test('what is encoded is read back: files, names, contents, links, attributes', 
 			for (const [ino, {children}] of tree.nodes)
 				for (const [text, child] of children ?? [])
 					t.is(index.lookup(index.find(ino)!, Buffer.from(text, 'latin1')), index.find(child));
+			index.close();
 		}),
 		{numRuns: 200},
 	);
@@ -132,13 +171,16 @@ test('what is encoded is read back: files, names, contents, links, attributes', 
 });
 
 test('an index that was cut off or changed in any byte is none', t => {
+	const path = scratchIndex(t);
 	fc.assert(
 		fc.property(trees, fc.nat(), fc.integer({min: 1, max: 255}), fc.boolean(), (tree, at, flip, cut) => {
-			const good = encode(tree);
+			written(path, tree).close();
+			const good = readFileSync(path);
 			const place = at % good.length;
 			const bad = cut ? good.subarray(0, place) : Buffer.from(good);
 			if (!cut) bad[place]! ^= flip;
-			t.is(CopyIndex.parse(bad), undefined);
+			writeFileSync(path, bad);
+			t.is(CopyIndex.open(path), undefined);
 		}),
 		{numRuns: 300},
 	);
@@ -146,23 +188,28 @@ test('an index that was cut off or changed in any byte is none', t => {
 });
 
 test('bytes of somebody else never give an index that reaches beyond them', t => {
+	const path = scratchIndex(t);
 	const outcomes = new Set<boolean>();
 	fc.assert(
 		fc.property(fc.nat(3), fc.nat(8), fc.nat(3), fc.nat(1000), (nodes, slots, names, length) => {
 			const hostile = Buffer.alloc(HEADER_BYTES + length);
 			MAGIC.copy(hostile);
-			t.is(CopyIndex.parse(hostile), undefined);
+			writeFileSync(path, hostile);
+			t.is(CopyIndex.open(path), undefined);
 			hostile.writeUInt32LE(nodes, HEADER.nodes);
 			hostile.writeUInt32LE(slots, HEADER.slots);
 			hostile.writeUInt32LE(names, HEADER.names);
 			hostile.writeUInt32LE(VERSION, HEADER.version);
 			hostile.writeUInt32LE(crc32(hostile.subarray(HEADER.crc + 4)), HEADER.crc);
-			const index = CopyIndex.parse(hostile);
+			writeFileSync(path, hostile);
+			const index = CopyIndex.open(path);
 			outcomes.add(index !== undefined);
 			// The checksum is right: what the header tells of must fit.
 			if (index !== undefined) t.is(unpackedNodes(index).size, Math.min(nodes, 1));
+			index?.close();
 		}),
 		{numRuns: 500},
 	);
 	t.is(outcomes.size, 2);
+	t.is(descriptorsTo(path), 0);
 });

@@ -6,11 +6,11 @@ import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout} from 'node:timers/promises';
-import {CopyIndex} from '../../../src/copy/copy-index.ts';
-import {encodeIndex} from '../../../src/copy/encode-index.ts';
 import {Scan} from '../../../src/copy/scan.ts';
 import {sizeOf} from '../../../src/copy/node.ts';
 import {type CopyTree, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
+import {writeIndex} from '../../../src/copy/write-index.ts';
+import {scratchIndex} from '../../support/copy-trees.ts';
 
 const SMALL = 1;
 const LARGE = 5000;
@@ -124,7 +124,9 @@ test('a look unpacks only what has changed, and the look after it finds nothing'
 		scan.close();
 	});
 	const facts = {checkedMs: 0, updatedMs: 0, quiet: true, pack: 1, packBytes: 0, filesystem: ''};
-	const packed = treeOf(CopyIndex.parse(encodeIndex(new Reachable(scan.all(undefined)), facts))!);
+	const index = writeIndex(scratchIndex(t), new Reachable(scan.all(undefined)), facts);
+	t.teardown(() => index.close());
+	const packed = treeOf(index);
 	t.is(scan.all(packed).nodes.size, 0);
 	t.is(scan.changes, 0);
 	const removed = ino('busy/a');

@@ -5,7 +5,8 @@ import {syncBuiltinESMExports} from 'node:module';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {crc32} from 'node:zlib';
-import {CopyStore, indexPath, packPath, readIndex} from '../../../src/copy/store.ts';
+import {CopyIndex} from '../../../src/copy/copy-index.ts';
+import {CopyStore, indexPath, packPath} from '../../../src/copy/store.ts';
 import {TYPE} from '../../../src/copy/node.ts';
 import {type CopyTree, treeOf} from '../../../src/copy/tree.ts';
 import {copyNode, directoryNode} from '../../support/copy-trees.ts';
@@ -29,7 +30,7 @@ const publish = (store: CopyStore, text: string, served = 0): void => {
 			[2n, copyNode(2n, TYPE.regular, {content})],
 		]),
 	};
-	store.publish(tree, FACTS, served);
+	store.publish(tree, FACTS, served).close();
 };
 
 /** The content of `f` as a new process finds it; undefined: no copy. */
@@ -151,7 +152,7 @@ test('a copy that is served stays on the disk, with its pack, whatever comes aft
 	// Each is large enough for the pack to be written anew.
 	for (let i = 0; i < 6; i++) publish(store, String(i).repeat(9 << 20), served);
 	store.close();
-	const index = readIndex(directory, served)!;
+	const index = CopyIndex.open(indexPath(directory, served))!;
 	t.is(fs.readFileSync(packPath(directory, index.facts.pack)).subarray(0, 6).toString(), 'served');
 	t.true(fs.readdirSync(directory).filter(name => name.startsWith('index-')).length <= 4);
 	t.is(reopened(directory)?.length, 9 << 20);

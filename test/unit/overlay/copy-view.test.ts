@@ -23,7 +23,7 @@ test('a thread that ends leaves no descriptor of the copy behind', async t => {
 	const store = new CopyStore(directory);
 	store.open();
 	const facts = {checkedMs: 1, updatedMs: 2, quiet: true, filesystem: '0f9d2a4c-0000-4000-8000-000000000001'};
-	store.publish({root: 1n, nodes: new Map([[1n, directoryNode(1n, new Map())]])}, facts, 0);
+	store.publish({root: 1n, nodes: new Map([[1n, directoryNode(1n, new Map())]])}, facts, 0).close();
 	store.close();
 	t.is(descriptorsTo(directory), 0);
 	const module = new URL('../../../src/overlay/copy-view.js', import.meta.url).href;
@@ -31,7 +31,7 @@ test('a thread that ends leaves no descriptor of the copy behind', async t => {
 		workerData: {directory, module},
 	});
 	t.deepEqual(await once(reader, 'message'), [true]);
-	t.is(descriptorsTo(directory), 1);
+	t.is(descriptorsTo(directory), 2, 'the index and the pack');
 	reader.postMessage('end');
 	await once(reader, 'exit');
 	t.is(descriptorsTo(directory), 0);
