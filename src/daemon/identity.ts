@@ -25,11 +25,11 @@ type Places = Pick<DaemonConfig, 'backend' | 'glusterdDir'>;
 
 /** @returns undefined while glusterd does not run and has never been asked for it. @throws as `readNodeUuid` */
 const uuidOfGlusterd = async ({backend, glusterdDir}: Places): Promise<NodeUuid | undefined> => {
-	const known = await readNodeUuid(glusterdDir);
+	const known = readNodeUuid(glusterdDir);
 	if (known !== undefined || backend.kind !== 'gluster') return parseNodeUuid(known ?? '');
 	// The answer is not read: it might come from another glusterd than ours.
 	await run('gluster', UUID_ARGUMENTS, {timeoutMs: UUID_LIMIT_MS}).catch(() => undefined);
-	return parseNodeUuid((await readNodeUuid(glusterdDir)) ?? '');
+	return parseNodeUuid(readNodeUuid(glusterdDir) ?? '');
 };
 
 /** Whether a state file with a brick belongs to this node. Pure. */

@@ -40,7 +40,12 @@ const seeState = async (directory: string): Promise<NodeState | null> => {
 };
 
 const ownUuid = async ({glusterdDir, state}: DaemonConfig): Promise<NodeUuid | null> => {
-	const known = await readNodeUuid(glusterdDir).catch(() => undefined);
+	let known;
+	try {
+		known = readNodeUuid(glusterdDir);
+	} catch {
+		// A damaged file is no reason to end the examination.
+	}
 	const stored =
 		known ?? (await readSmall(join(state, 'node-uuid'), 64).catch(() => undefined))?.toString().trim();
 	return parseNodeUuid(stored ?? '') ?? null;

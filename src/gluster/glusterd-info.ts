@@ -1,5 +1,5 @@
 /** This node's UUID as glusterd keeps it, read from its file: works while glusterd is down. */
-import {readFile} from 'node:fs/promises';
+import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 
@@ -14,11 +14,12 @@ export const parseGlusterdInfo = (text: string): string | undefined =>
  * @returns undefined when glusterd has never run here
  * @throws HEKAFS_STATE_UNREADABLE · HEKAFS_STATE_INVALID
  */
-export const readNodeUuid = async (glusterdDirectory: string): Promise<string | undefined> => {
+export const readNodeUuid = (glusterdDirectory: string): string | undefined => {
 	const path = join(glusterdDirectory, 'glusterd.info');
 	let text;
 	try {
-		text = await readFile(path, 'utf8');
+		// A node at rest asks again and again: the way through the thread pool would wake it four times.
+		text = readFileSync(path, 'utf8');
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
 		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `Can't read glusterd's identity from ${path}`, {

@@ -163,7 +163,7 @@ class DaemonHooks {
 	}
 }
 
-/** How often the folder is looked at. */
+/** How often the folder is looked at, on a node that is in use. */
 const LOOKING_AT_FOLDER = {everyMs: 1000, share: 20, restMaxMs: 5000};
 
 interface PluginsOptions extends DaemonHooksOptions {
@@ -217,7 +217,8 @@ export class Plugins implements Validation {
 		this.#publish();
 		// The validators are loaded already.
 		void this.#hooks.renew();
-		this.#end = repeat(LOOKING_AT_FOLDER, async () => this.#renew());
+		const pace = () => ({...LOOKING_AT_FOLDER, everyMs: this.#o.node.paceOf(LOOKING_AT_FOLDER.everyMs)});
+		this.#end = repeat(pace, async () => this.#renew());
 	}
 
 	/** Stops the hooks before the overlay is unmounted, which they may be using. Validators are needed until then. */

@@ -16,13 +16,13 @@ test('finds the UUID line, in lower case', t => {
 test('absent, unreadable and invalid are three things', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-info-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
-	t.is(await readNodeUuid(join(directory, 'nothing')), undefined);
-	t.is(await readNodeUuid(directory), undefined);
+	t.is(readNodeUuid(join(directory, 'nothing')), undefined);
+	t.is(readNodeUuid(directory), undefined);
 	await writeFile(join(directory, 'glusterd.info'), 'operating-version=1\n');
-	await t.throwsAsync(readNodeUuid(directory), {code: 'HEKAFS_STATE_INVALID'});
+	t.throws(() => readNodeUuid(directory), {code: 'HEKAFS_STATE_INVALID'});
 	await writeFile(join(directory, 'glusterd.info'), `UUID=${UUID}\n`);
-	t.is(await readNodeUuid(directory), UUID);
+	t.is(readNodeUuid(directory), UUID);
 	await rm(join(directory, 'glusterd.info'));
 	await mkdir(join(directory, 'glusterd.info'));
-	await t.throwsAsync(readNodeUuid(directory), {code: 'HEKAFS_STATE_UNREADABLE'});
+	t.throws(() => readNodeUuid(directory), {code: 'HEKAFS_STATE_UNREADABLE'});
 });
