@@ -3,44 +3,58 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 /** The smallest cluster in which nodes take turns. */
 const NODES = 9;
 /** A node is idle after 11 s without a request, which it sees within 2.5 s. To ask it would be a request. */
 const IDLE_MS = 15_000;
+const HOOK = `umask 022; mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d/hooks.d &&
+printf '#!/bin/sh\\n# hekafs-paths: file\\ntouch /run/hooked\\n' >hook && chmod 755 hook`;
 const FOLLOWED = /in use, epoch 2$/m;
 
-nativeTest([...LAB, 'gluster'], 'idle nodes follow late, and their first user does not notice', async t => {
-	await using cluster = await Cluster.serving(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
-	const {hosts} = cluster.lab;
-	const [server, joining, locking, waiting, , , logging, reading, writing] = hosts;
-	await server!.shell(`echo old >${ROOT}/file`);
-	await reading!.shell(`cat ${ROOT}/file`);
-	await using holder = await locking!.spawn([
-		'flock',
-		'--close',
-		`${ROOT}/lock`,
-		'sh',
-		'-c',
-		'echo held; exec sleep 600',
-	]);
-	await holder.waitForOutput(/held/);
-	await using waiter = await waiting!.spawn(['flock', `${ROOT}/lock`, 'echo', 'got it']);
-	await delay(IDLE_MS);
-	const joined = config(joining!, 'serve');
-	await cluster.daemon(server!).waitForOutput(FOLLOWED);
-	await server!.shell(`echo new >${ROOT}/file`);
-	t.is((await reading!.shell(`cat ${ROOT}/file`)).trim(), 'new');
-	await writing!.shell(`echo late >${ROOT}/written`);
-	t.is((await server!.shell(`cat ${ROOT}/written`)).trim(), 'late');
-	t.regex(await config(logging!, 'log'), /\bfile\b/);
-	await joined;
-	for (const host of hosts) await cluster.daemon(host).waitForOutput(FOLLOWED);
-	const hasDeferred = (host: Host): boolean => cluster.outputOf(host).includes('this node is idle');
-	t.false(hosts.slice(0, 4).some(hasDeferred));
-	t.true(hosts.slice(4).some(hasDeferred));
-	for (const host of hosts) await untilSentinel(host, 'healthy', true);
-	t.is(waiter.output(), '', 'the lock is still held');
-	holder.signal('SIGKILL');
-	await waiter.waitForOutput(/got it/);
-});
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'idle nodes follow late, and their first user does not notice',
+	async t => {
+		await using cluster = await Cluster.serving(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
+		const {hosts} = cluster.lab;
+		const [server, joining, locking, waiting, watching, hooked, logging, reading, writing] = hosts;
+		await server!.shell(`echo old >${ROOT}/file`);
+		await reading!.shell(`cat ${ROOT}/file`);
+		await using holder = await locking!.spawn([
+			'flock',
+			'--close',
+			`${ROOT}/lock`,
+			'sh',
+			'-c',
+			'echo held; exec sleep 600',
+		]);
+		await holder.waitForOutput(/held/);
+		await using waiter = await waiting!.spawn(['flock', `${ROOT}/lock`, 'echo', 'got it']);
+		await using watcher = await watching!.spawn(['inotifywait', '-m', '-q', `${ROOT}/file`]);
+		await hooked!.shell(HOOK);
+		const areListening = async (): Promise<boolean> => {
+			await server!.shell(`echo old >${ROOT}/file`);
+			return watcher.output().includes('MODIFY') && (await hooked!.shell('ls /run')).includes('hooked');
+		};
+		await waitFor(areListening, {intervalMs: 500, what: 'the watcher and the hook hear of a change'});
+		await delay(IDLE_MS);
+		const joined = config(joining!, 'serve');
+		await cluster.daemon(server!).waitForOutput(FOLLOWED);
+		await server!.shell(`echo new >${ROOT}/file`);
+		t.is((await reading!.shell(`cat ${ROOT}/file`)).trim(), 'new');
+		await writing!.shell(`echo late >${ROOT}/written`);
+		t.is((await server!.shell(`cat ${ROOT}/written`)).trim(), 'late');
+		t.regex(await config(logging!, 'log'), /\bfile\b/);
+		await joined;
+		for (const host of hosts) await cluster.daemon(host).waitForOutput(FOLLOWED);
+		const hasDeferred = (host: Host): boolean => cluster.outputOf(host).includes('this node is idle');
+		t.false(hosts.slice(0, 6).some(hasDeferred));
+		t.true(hosts.slice(6).some(hasDeferred));
+		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		t.is(waiter.output(), '', 'the lock is still held');
+		holder.signal('SIGKILL');
+		await waiter.waitForOutput(/got it/);
+	},
+);
