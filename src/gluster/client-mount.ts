@@ -116,6 +116,11 @@ const DEFAULT_END_MS = 3000;
 const DEFAULT_ATTRIBUTE_S = 0.2;
 /** Long enough for the calls of one operation, and for a listing with the attributes of its entries. (ADR-0044) */
 const DEFAULT_ENTRY_S = 0.1;
+/**
+ * How many inodes the client keeps. Beyond GlusterFS' default of 65,536, each file that it lists makes it drop another, and a listing takes
+ * three to four times as long for each file. The kernel still drops inodes when memory is short. (observed on 10.3)
+ */
+const INODES_KEPT = 1 << 20;
 const POLL_MS = 10;
 
 /** The client's arguments after those for its files. */
@@ -129,6 +134,7 @@ export const clientArguments = (o: MountOptions): string[] => [
 	'--auto-invalidation=yes',
 	// Without it, a direct write that fails, as appends are, cuts the file to the length that this kernel knew, and lines of other nodes are lost.
 	'--direct-io-mode=on',
+	`--lru-limit=${INODES_KEPT}`,
 	'--fuse-mountopts=nosuid,nodev',
 	...(o.clientPid === undefined ? [] : [`--client-pid=${o.clientPid}`]),
 	o.directory,

@@ -23,6 +23,11 @@ test('the mount point stands last, cache times have defaults, and names are not 
 	t.false(args.some(arg => arg.startsWith('--client-pid')));
 });
 
+test('the client keeps the inodes of the largest tree that was measured', t => {
+	const limit = clientArguments(OPTIONS).find(arg => arg.startsWith('--lru-limit='));
+	t.true(Number(limit?.split('=')[1]) > 2 * 100_000);
+});
+
 test('options are passed on', t => {
 	const args = clientArguments({...OPTIONS, attributeTimeoutS: 0, entryTimeoutS: 0.5, clientPid: -12});
 	t.true(args.includes('--attribute-timeout=0'));
