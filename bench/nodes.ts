@@ -16,7 +16,7 @@ import {median} from './summary.ts';
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--write]
 
   --nodes N,N…  sizes of the clusters, one after the other (default: 4,12)
-  --seconds N   how long each is measured at rest (default: 40)
+  --seconds N   how long each is measured at rest (default: 120)
   --write       put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
@@ -36,6 +36,11 @@ const CHANGES = ['retire', 'serve', 'retire'] as const;
 const IDLE_MS = 15_000;
 /** From this size on something stands in for glusterd, which would cost more than all that is measured. */
 const MANY = 16;
+/**
+ * The size of a second cluster beside one of MANY or more; the two change their sets in turn. Many nodes at rest take a third of the
+ * machine, and slow any change on it down: only this shows what is due to the size of the cluster.
+ */
+const BESIDE = 4;
 
 /** Milliseconds of processor time a second, and memory in MiB, of one host. */
 interface Cost {
@@ -110,29 +115,31 @@ const untilSeen = async (hosts: readonly Host[]): Promise<number> => {
 };
 
 /**
- * Writes to one open file again and again; when it is ended, prints the longest time between two successes in seconds. Other nodes seldom
+ * Writes to one open file again and again; when it is ended, prints the longest time between two successes in seconds, and its begin. Other nodes seldom
  * hear of that. Each would copy a file that is replaced, and fifty of them keep two processors busy with it.
  */
 const WRITER = `import os, signal, sys, time
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
 file = os.open('${ROOT}/written', os.O_WRONLY | os.O_CREAT)
-longest, last = 0, time.time()
+longest, last = (0, 0), time.time()
 print('ready', flush=True)
 while not ended:
     try:
         os.pwrite(file, b'x', 0)
         now = time.time()
-        longest, last = max(longest, now - last), now
+        longest, last = max(longest, (now - last, last)), now
     except OSError as error: print(error, flush=True)
     time.sleep(0.02)
-print('longest', longest, flush=True)`;
+print('longest', *longest, flush=True)`;
 
 interface Followed {
 	/** From the command until all nodes use the new server set. */
 	readonly followedMs: number;
 	/** The longest pause of a writer meanwhile. */
 	readonly pauseMs: number;
+	/** From the command until that pause began. */
+	readonly pausedAfterMs: number;
 	/** The processor time of an ordinary node's hekafsd, and of the programs that it has run, until all are healthy again. */
 	readonly workMs: number;
 }
@@ -156,16 +163,17 @@ const follow = async (cluster: Cluster, command: 'retire' | 'serve'): Promise<Fo
 	const times: number[] = [];
 	for (const host of hosts) times.push(Date.parse((await cluster.daemon(host).waitForOutput(inUse))[1]!));
 	writer.signal('SIGTERM');
-	const [, longest] = await writer.waitForOutput(/longest (\S+)/);
+	const [, longest, since] = await writer.waitForOutput(/longest (\S+) (\S+)\n/);
 	if (writer.output().includes('Errno')) throw new Error(`a write has failed: ${writer.output()}`);
 	for (const host of hosts) await untilSentinel(host, 'healthy', true);
 	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
-	return {followedMs: Math.max(...times) - beganMs, pauseMs: Number(longest) * 1000, workMs};
+	const [pauseMs, pausedAfterMs] = [Number(longest) * 1000, Number(since) * 1000 - beganMs];
+	return {followedMs: Math.max(...times) - beganMs, pauseMs, pausedAfterMs, workMs};
 };
 
 const HEADER = [
-	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change | a writer of four nodes beside them pauses |',
+	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
 ];
 
 const percent = (share: number): string => `${(share * 100).toFixed(0)} %`;
@@ -174,7 +182,7 @@ const row = (
 	count: number,
 	{costs, busy}: Awaited<ReturnType<typeof measure>>,
 	seenMs: number,
-	changes: readonly Followed[],
+	[changes, beside]: readonly [readonly Followed[], readonly Followed[]],
 ): string => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
 	const of = (among: readonly Cost[], key: keyof Cost): string =>
@@ -196,14 +204,46 @@ const row = (
 		...(['followedMs', 'pauseMs', 'workMs'] as const).map(key =>
 			seconds(median(changes.map(change => change[key]))),
 		),
+		beside.length === 0 ? '–' : seconds(median(beside.map(({pauseMs}) => pauseMs))),
 	];
 	return `| ${[count, ...cells].join(' | ')} |`;
+};
+
+/** Without the log that tests want. */
+const up = async (count: number): Promise<Cluster> =>
+	Cluster.up(count, {env: {DEBUG: ''}, glusterd: count < MANY || 'stand-in'});
+
+/** Makes the first nodes config servers, and writes the initial values. */
+const found = async ({lab: {hosts}}: Cluster): Promise<void> => {
+	// All have just started on one machine: until they rest, some answer too late to found a filesystem with them.
+	await delay(hosts.length * CALM_MS);
+	for (const server of hosts.slice(0, SERVERS)) {
+		await config(server, 'serve');
+		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		await delay(IDLE_MS);
+	}
+	await config(hosts[0]!, 'init');
+};
+
+/** @returns the changes of the cluster, and those of the small one beside it */
+const followInTurn = async (cluster: Cluster): Promise<readonly [Followed[], Followed[]]> => {
+	await using beside = cluster.lab.hosts.length < MANY ? undefined : await up(BESIDE);
+	if (beside !== undefined) await found(beside);
+	const changes: [Followed[], Followed[]] = [[], []];
+	for (const command of CHANGES)
+		for (const [i, each] of [cluster, beside].entries()) {
+			if (each === undefined) continue;
+			const change = await follow(each, command);
+			changes[i]!.push(change);
+			process.stderr.write(`${each.lab.hosts.length} nodes, ${command}: ${JSON.stringify(change)}\n`);
+		}
+	return changes;
 };
 
 const {values} = parseArgs({
 	options: {
 		nodes: {type: 'string', default: '4,12'},
-		seconds: {type: 'string', default: '40'},
+		seconds: {type: 'string', default: '120'},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
@@ -212,28 +252,14 @@ if (values.help) process.stdout.write(USAGE);
 else {
 	const rows = [...HEADER];
 	for (const count of values.nodes.split(',').map(Number)) {
-		// Without the log that tests want.
-		const glusterd = count < MANY || 'stand-in';
-		await using cluster = await Cluster.up(count, {env: {DEBUG: ''}, glusterd});
+		await using cluster = await up(count);
 		const {hosts} = cluster.lab;
-		// All have just started on one machine: until they rest, some answer too late to found a filesystem with them.
-		await delay(count * CALM_MS);
-		for (const server of hosts.slice(0, SERVERS)) {
-			await config(server, 'serve');
-			for (const host of hosts) await untilSentinel(host, 'healthy', true);
-			await delay(IDLE_MS);
-		}
-		await config(hosts[0]!, 'init');
+		await found(cluster);
 		await delay(SETTLE_MS + count * COPY_MS);
 		const rest = await measure(hosts, Number(values.seconds));
 		process.stderr.write(`${count} nodes at rest: the machine is busy for ${percent(rest.busy)}\n`);
 		const seenMs = await untilSeen(hosts);
-		const changes: Followed[] = [];
-		for (const command of CHANGES) {
-			changes.push(await follow(cluster, command));
-			process.stderr.write(`${command}: ${JSON.stringify(changes.at(-1))}\n`);
-		}
-		rows.push(row(count, rest, seenMs, changes));
+		rows.push(row(count, rest, seenMs, await followInTurn(cluster)));
 		process.stdout.write(`${rows.at(-1)}\n`);
 	}
 	const text = rows.join('\n');
