@@ -9,6 +9,7 @@ import {listHeals} from '../gluster/self-heal.ts';
 import {clientName, countingVolfile, singleVolfile, type TlsFiles} from '../gluster/volfile.ts';
 import {reachableServers} from '../heal/gluster-ports.ts';
 import {filesOf} from '../heal/journal.ts';
+import {type GenerationMount} from '../heal/ports.ts';
 import {MACHINERY} from '../heal/store.ts';
 import {readJournals} from '../journal/follower.ts';
 import {pathText} from '../journal/log.ts';
@@ -290,6 +291,27 @@ export class GlusterRepair implements RepairPort {
 		const only: ReadonlySet<NodeUuid> = await reachableServers(set, addressOf);
 		if (only.size < 2) return [];
 		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
+	}
+
+	async lookUp(
+		{path: root, connection}: GenerationMount,
+		paths: readonly string[],
+	): Promise<readonly string[]> {
+		if (connection === undefined) return [];
+		await using backing = openBacking({root, connection});
+		const split: string[] = [];
+		for (const file of paths.filter(each => each !== '')) {
+			const {dir, base} = path.parse(file);
+			const found = await backing
+				.call('lookUp', [bytesOf(dir), [bytesOf(base)]], {timeoutMs: LOOK_TIMEOUT_MS})
+				.catch((error: unknown) => {
+					// A directory above it can't be read. That one is pending, too.
+					if (backing.silent) throw error;
+					return null;
+				});
+			if (found !== null && found.length > 0) split.push(file);
+		}
+		return split;
 	}
 
 	async open(set: ServerSet): Promise<SingleBricks> {

@@ -9,12 +9,14 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {describeError} from '../errors.ts';
 import {type Node} from '../heal/node.ts';
+import {type GenerationMount} from '../heal/ports.ts';
 import {
 	blameEachOther,
 	type ChangelogStep,
 	type Conflict,
 	type ConflictKind,
 	conflictsAmong,
+	describeCopies,
 	describeResolution,
 	isDirectory,
 	namesIn,
@@ -69,6 +71,11 @@ export interface RepairPort {
 	/** The paths that GlusterFS lists as not healed on the servers that can be reached. Names with a line feed are missing. */
 	unhealed(set: ServerSet): Promise<readonly string[]>;
 	open(set: ServerSet): Promise<SingleBricks>;
+	/**
+	 * Looks paths up through a mount of all servers. AFR then makes a file on the servers that lack it.
+	 * @returns the paths that lead to different files on the servers
+	 */
+	lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]>;
 }
 
 /** A contradiction, and how it is resolved. */
@@ -93,6 +100,12 @@ export interface Repaired {
 	readonly links: number;
 }
 
+interface Decided {
+	readonly findings: readonly Finding[];
+	readonly links: readonly UnmadeLink[];
+	readonly told: Told;
+}
+
 export const NOTHING: Repaired = {findings: [], links: 0};
 
 export interface RepairOptions {
@@ -111,6 +124,8 @@ const KNOWN_BY: Readonly<Record<ConflictKind, KnownBy>> = {
 };
 /** The most findings in one turn; the rest are found again. */
 const FINDINGS_MAX = 1000;
+/** The most paths that the log describes when no cause is found. */
+const DESCRIBED_MAX = 10;
 
 const isOfName = ({kind}: Conflict): boolean => kind === 'type' || kind === 'gfid';
 const isMachinery = (path: string): boolean => path.startsWith('.glusterfs');
@@ -157,6 +172,8 @@ const contradictionsAt = async (
 
 export class SplitBrainRepair {
 	readonly #o: RepairOptions;
+	/** What the log has said last about heals that stay pending. */
+	#described = '';
 
 	constructor(options: RepairOptions) {
 		this.#o = options;
@@ -170,7 +187,7 @@ export class SplitBrainRepair {
 		const paths = await this.#o.port.unhealed(set);
 		if (paths.length === 0 && this.#o.node.contradictory.size === 0) return [];
 		await using bricks = await this.#o.port.open(set);
-		return (await this.#decide(bricks, set, paths, wanted)).findings;
+		return (await this.#decide(bricks, set, paths, this.#o.node.contradictory, wanted)).findings;
 	}
 
 	/**
@@ -187,7 +204,9 @@ export class SplitBrainRepair {
 		}
 		await using bricks = await port.open(set);
 		if (!(await bricks.lock())) return undefined;
-		const {findings, links, told} = await this.#decide(bricks, set, paths, wanted);
+		const first = await this.#decide(bricks, set, paths, node.contradictory, wanted);
+		const isExplained = first.findings.length + first.links.length > 0;
+		const {findings, links, told} = isExplained ? first : await this.#lookByName(bricks, set, paths, wanted);
 		this.#tell(findings);
 		for (const {path, steps} of links) {
 			node.ports.log(`heal: ${shown(path)}, a symbolic link, can be made on all servers now`);
@@ -207,6 +226,27 @@ export class SplitBrainRepair {
 		return {findings, links: links.length};
 	}
 
+	/**
+	 * For heals that stay pending without a contradiction that the changelogs show. The self-heal daemon finds a file by its gfid, and makes
+	 * it on a server only when that server is blamed for the file's directory. If that blame is lost, only a lookup by name ends the heal.
+	 */
+	async #lookByName(
+		bricks: SingleBricks,
+		set: ServerSet,
+		paths: readonly string[],
+		wanted: NodeUuid | undefined,
+	): Promise<Decided> {
+		const {node, port, shown} = this.#o;
+		const lines: string[] = [];
+		for (const path of paths.slice(0, DESCRIBED_MAX))
+			lines.push(`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set)}`);
+		if (lines.join('\n') !== this.#described) for (const line of lines) node.ports.log(line);
+		this.#described = lines.join('\n');
+		const {current} = node;
+		const split = current === undefined ? [] : await port.lookUp(current, paths.slice(0, FINDINGS_MAX));
+		return this.#decide(bricks, set, [], new Set(split), wanted);
+	}
+
 	/** Reports in `reason` what is being repaired, until nothing is left, and what waits for the admin. */
 	#tell(findings: readonly Finding[]): void {
 		const {node} = this.#o;
@@ -222,13 +262,10 @@ export class SplitBrainRepair {
 		bricks: SingleBricks,
 		set: ServerSet,
 		paths: readonly string[],
+		names: ReadonlySet<string>,
 		wanted: NodeUuid | undefined,
-	): Promise<{
-		findings: readonly Finding[];
-		links: readonly UnmadeLink[];
-		told: Told;
-	}> {
-		const {found, links} = await contradictionsAt(bricks, paths, this.#o.node.contradictory);
+	): Promise<Decided> {
+		const {found, links} = await contradictionsAt(bricks, paths, names);
 		const told = await bricks.told(
 			found.flatMap(({conflict: {kind, copies}}) => copies.map(copy => ({copy, by: KNOWN_BY[kind]}))),
 		);

@@ -277,3 +277,17 @@ export const namesIn =
 	({servers}: ServerSet) =>
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
+
+/** What each server has under a name, and whom it blames for what; for the log. */
+export const describeCopies = (copies: readonly ServerCopy[], set: ServerSet): string =>
+	set.servers
+		.map(({uuid, address}) => {
+			const copy = copies.find(({server}) => server === uuid);
+			if (copy === undefined) return `${address} lacks it`;
+			const blames = [...copy.blames].flatMap(([blamed, blame]) => {
+				const parts = (['data', 'metadata', 'entries'] as const).filter(part => blame[part] > 0);
+				return parts.length === 0 ? [] : [`, blames ${namesIn(set)(blamed)} for ${parts.join(' and ')}`];
+			});
+			return `${address} has inode ${copy.ino}${blames.join('')}`;
+		})
+		.join('; ');

@@ -27,7 +27,7 @@ const copy = (n: number, over: Partial<ServerCopy> = {}, part: 'data' | 'entries
 type Files = Readonly<Record<string, readonly ServerCopy[]>>;
 
 /** Bricks that hold these copies; tells what was done in its order. */
-const bricksWith = (files: Files, over: Partial<SingleBricks> = {}) => {
+const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: readonly string[] = []) => {
 	const done: string[] = [];
 	const bricks: SingleBricks = {
 		servers: set.servers.map(({uuid}) => uuid),
@@ -58,12 +58,18 @@ const bricksWith = (files: Files, over: Partial<SingleBricks> = {}) => {
 	const port: RepairPort = {
 		unhealed: async () => Promise.resolve(Object.keys(files).slice(0, 1)),
 		open: async () => Promise.resolve(bricks),
+		lookUp: async (_, paths) => Promise.resolve(paths.filter(path => unreadable.includes(path))),
 	};
 	const problems = new Map<string, Reason>();
 	const log: string[] = [];
 	const contradictory = new Set<string>();
 	// All of a node that a repair touches: a whole one has two dozen parts.
-	const node = {problems, contradictory, ports: {log: (text: string) => log.push(text)}} as unknown as Node;
+	const node = {
+		problems,
+		contradictory,
+		current: {set},
+		ports: {log: (text: string) => log.push(text)},
+	} as unknown as Node;
 	const repair = new SplitBrainRepair({node, port, policy: 'most', shown: path => `/${path}`});
 	return {repair, done, problems, log, contradictory};
 };
@@ -144,6 +150,22 @@ test('a server that has not got the newer file yet is for GlusterFS to heal, wha
 	const {repair, done} = bricksWith({'a.conf': [copy(1), behind]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 0});
 	t.deepEqual(done, []);
+});
+
+test('a pending file whose name AFR finds unreadable is in split brain, though no directory is blamed', async t => {
+	const other = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
+	const {repair, done} = bricksWith({'a.conf': [copy(1), other]}, {}, ['a.conf']);
+	t.is((await repair.run(set))?.findings.length, 1);
+	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
+});
+
+test('the log says once what the servers have of a file that stays pending for no known cause', async t => {
+	const {repair, log} = bricksWith({'a.conf': [copy(1)]});
+	await repair.run(set);
+	await repair.run(set);
+	t.deepEqual(log, [
+		'heal: still pending: /a.conf: h1 has inode aaaaaaaaaaaaaaaa, blames h2 for data; h2 lacks it',
+	]);
 });
 
 test('nothing is done while another node is at it, nor when it is only asked what would be done', async t => {
