@@ -9,7 +9,15 @@ import {adopt} from './adopt.ts';
 import {type AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
 import {type Node} from './node.ts';
 import {type Question, type Reply, type Told} from './ports.ts';
-import {exportsNow, fence, noBrick, prepare, startChanged, startServing} from './serving.ts';
+import {
+	exportsNow,
+	fence,
+	noBrick,
+	prepare,
+	startChanged,
+	startHealingFenced,
+	startServing,
+} from './serving.ts';
 
 /** How long a request waits for its turn in `Node.exclusive`, behind a correction or another change. */
 const TURN_WAIT_MS = 15_000;
@@ -138,7 +146,7 @@ export class PeerHandler {
 		const node = this.#node;
 		const {bricks} = node.ports;
 		await startChanged(node, change.to);
-		if (what === 'heal') await node.withBrick(async () => bricks.startSelfHeal(change.from, change.to));
+		if (what === 'heal') await startHealingFenced(node, change);
 		else await node.withBrick(async () => bricks.stopSelfHeal());
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}

@@ -71,6 +71,19 @@ export const startSelfHeal = async (node: Node, set: ServerSet): Promise<void> =
 		if (exportsNow(node, set)) await node.ports.bricks.startSelfHeal(set);
 	});
 
+/**
+ * Starts a self-heal daemon for the servers of the old set, behind the fence. The change may be undone before the brick's turn has come:
+ * such a daemon would replace that of the set in use, and reach no brick.
+ */
+export const startHealingFenced = async (
+	node: Node,
+	{from, to}: Pick<SetChange, 'from' | 'to'>,
+): Promise<void> =>
+	node.withBrick(async () => {
+		if (!exportsNow(node, to)) throw noBrick();
+		await node.ports.bricks.startSelfHeal(from, to);
+	});
+
 /** Starts the brick and the self-heal daemon of the set. */
 export const startServing = async (node: Node, set: ServerSet): Promise<void> => {
 	if (await startBrick(node, set)) await startSelfHeal(node, set);

@@ -10,7 +10,15 @@ import {requireLocksTaken} from './all-ready.ts';
 import {type Node} from './node.ts';
 import {type Step} from './plan.ts';
 import {type GenerationMount, type Heals, sleep} from './ports.ts';
-import {dropBrick, fence, prepare as prepareHere, serveAdopted, startChanged, whereKept} from './serving.ts';
+import {
+	dropBrick,
+	fence,
+	prepare as prepareHere,
+	serveAdopted,
+	startChanged,
+	startHealingFenced,
+	whereKept,
+} from './serving.ts';
 import {
 	MACHINERY,
 	matchMarkers,
@@ -324,13 +332,11 @@ const blamesAmong = async (context: ChangeContext, servers: readonly NodeUuid[])
 
 const startHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
 	const {node} = context;
-	const {from, to} = changeOf(context);
-	const {bricks, peers} = node.ports;
 	await Promise.all(
 		servers.map(async server =>
 			server === node.self
-				? node.withBrick(async () => bricks.startSelfHeal(from, to))
-				: peers.ask(server, changeOf(context), {kind: 'heal'}, secretOf(context)),
+				? startHealingFenced(node, changeOf(context))
+				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal'}, secretOf(context)),
 		),
 	);
 };

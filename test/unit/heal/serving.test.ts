@@ -1,5 +1,8 @@
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
+import {startHealingFenced} from '../../../src/heal/serving.ts';
+import {type ServerSet} from '../../../src/membership/server-set.ts';
+import {setOf} from '../../support/sets.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
 /** Node 3 of three servers, whose brick can't be moved any more. */
@@ -63,4 +66,19 @@ test('a server whose whole state directory is on a dead disk can leave', async t
 	await run.pass(5000);
 	await run.request({kind: 'retire', node: 3, subject: 3});
 	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
+});
+
+test('no self-heal daemon is started for a change that was undone while it waited for its turn', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
+	await run.rest();
+	const {node} = run.cluster.daemon(1);
+	const started: ServerSet[] = [];
+	Object.assign(node.ports.bricks, {
+		startSelfHeal: async (set: ServerSet) => Promise.resolve(started.push(set)),
+	});
+	const from = node.state!.set;
+	await t.throwsAsync(startHealingFenced(node, {from, to: setOf(from.epoch + 1, [1, 2, 3])}), {
+		code: 'HEKAFS_BUSY',
+	});
+	t.deepEqual(started, []);
 });
