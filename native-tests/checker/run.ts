@@ -24,8 +24,9 @@ const CALM_LIMIT_MS = 40_000;
 const HEAD_START_MS = 15_000;
 /** Everything is up again, and heals by itself, while the clients go on. On an idle machine it takes seconds (the summary says how many); a full one is no violation. */
 const SETTLE_LIMIT_MS = 300_000;
-/** Of hekafsd's output, when that is not reached. */
-const LINES_SHOWN = 60;
+/** Of each log, when that is not reached. */
+const LINES_SHOWN = 25;
+const SELF_HEAL_COMPLAINTS = `grep -E '] [WE] ' /var/log/hekafs/self-heal.log | tail -n ${LINES_SHOWN / 5}`;
 /** In hekafsd's output: why its users got ENOTCONN. */
 const MOUNT_LOST = /^.*(?:can't take over|the mount is given up|hekafsd before is lost).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
@@ -158,12 +159,19 @@ const lookFrom = async (host: Host): Promise<Tree> =>
 		await host.run(['node', checkerClientPath, 'look', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
 	) as Tree;
 
-/** @throws with what the node knows and has logged: its files are gone by the time that somebody reads it */
+/** The end of what hekafsd has logged, without its debug lines, and of what the self-heal daemon has complained of. */
+const lastWordsOf = async (cluster: Cluster, host: Host): Promise<string> => {
+	const logged = cluster.outputOf(host).match(/^\S+ hekafsd: .*/gm) ?? [];
+	const {stdout} = await host.exec(['sh', '-c', SELF_HEAL_COMPLAINTS]);
+	return [`${host.name}:`, ...logged.slice(-LINES_SHOWN), stdout].join('\n');
+};
+
+/** @throws with what the nodes know and have logged: their files are gone by the time that somebody reads it */
 const untilHealthy = async (cluster: Cluster, host: Host): Promise<void> => {
 	await untilSentinel(host, 'healthy', true, SETTLE_LIMIT_MS).catch(async (cause: unknown) => {
-		const status = (await host.hfs(['status', '--json'])).stdout;
-		const said = cluster.daemon(host).output().split('\n').slice(-LINES_SHOWN).join('\n');
-		throw new Error(`${host.name} does not get healthy:\n${status}${said}`, {cause});
+		const said = await Promise.all(cluster.lab.hosts.map(async each => lastWordsOf(cluster, each)));
+		const status = (await host.hfs(['status'])).stdout;
+		throw new Error([`${host.name} does not get healthy:`, status, ...said].join('\n'), {cause});
 	});
 };
 
