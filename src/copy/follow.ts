@@ -37,8 +37,8 @@ const RETRY_TOLD_MS = 250;
 /** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
 export class Pace {
 	readonly #lookEveryMs: number;
-	/** Durations of the last passes over the whole tree, the newest last. */
-	#passesMs: readonly number[] = [];
+	/** The last passes over the whole tree, the newest last. */
+	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
 	#restUntilMs = 0;
 	#nextLookMs = 0;
 
@@ -49,7 +49,7 @@ export class Pace {
 
 	/** Duration of the last pass over the whole tree. */
 	get lookMs(): number {
-		return this.#passesMs.at(-1) ?? 0;
+		return this.#passes.at(-1)?.ms ?? 0;
 	}
 
 	/** When the next look at the whole tree is due, by performance.now(). */
@@ -70,8 +70,10 @@ export class Pace {
 		return Math.max(this.#restUntilMs, performance.now() + GATHER_MS);
 	}
 
-	passed(ms: number): void {
-		this.#passesMs = [...this.#passesMs, ms].slice(-PASSES_KEPT);
+	/** @param files in the copy. Passes over less than half as many say nothing about the next one */
+	passed(ms: number, files: number): void {
+		const comparable = this.#passes.filter(pass => 2 * pass.files >= files);
+		this.#passes = [...comparable, {ms, files}].slice(-PASSES_KEPT);
 	}
 
 	rest(startMs: number): void {
@@ -87,7 +89,7 @@ export class Pace {
 	/** Called after a look at the whole tree. @param nodes of the cluster */
 	looked(nodes: number): void {
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
-		const passMs = Math.min(...this.#passesMs);
+		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const restMs = Math.min(LOOK_REST_MAX_MS, passMs * share);
 		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, restMs);
@@ -420,7 +422,7 @@ export class Follow {
 				const checkedMs = Date.now();
 				const start = performance.now();
 				const tree = scan.all(before);
-				this.#pace.passed(performance.now() - start);
+				this.#pace.passed(performance.now() - start, this.#base?.files ?? 0);
 				this.#unreadable = scan.unreadable;
 				before = tree;
 				changes += scan.changes;

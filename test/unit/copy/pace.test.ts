@@ -3,9 +3,10 @@ import test from 'ava';
 import {Pace} from '../../../src/copy/follow.ts';
 
 /** @returns the rest after a look, in whole seconds */
-const restS = (passMs: number, nodes: number): number => {
+const restS = (passMs: number, nodes: number, earlier?: {ms: number; files: number}): number => {
 	const pace = new Pace(10_000);
-	pace.passed(passMs);
+	if (earlier !== undefined) pace.passed(earlier.ms, earlier.files);
+	pace.passed(passMs, 200);
 	const nowMs = performance.now();
 	pace.looked(nodes);
 	return Math.floor((pace.nextLookMs - nowMs) / 10_000) * 10;
@@ -16,4 +17,9 @@ test('the looks of all nodes take the less of the time the more nodes there are;
 	t.is(restS(2000, 3), 20);
 	t.is(restS(2000, 50), 2500);
 	t.is(restS(20_000, 50), 3600);
+});
+
+test('a quick look counts only while the tree has not grown much since', t => {
+	t.is(restS(400, 50, {ms: 40, files: 150}), 50);
+	t.is(restS(400, 50, {ms: 40, files: 1}), 500);
 });
