@@ -15,8 +15,10 @@ import {type JournalFiles} from './ports.ts';
 const CHUNK_BYTES = 4 * FRAME_MAX_BYTES;
 /** New segments and new nodes are looked for once in so many turns; appended entries are read in each. */
 const LIST_EVERY_TURNS = 2;
-/** While no node seems to write, all journals are read once in so many turns anyway. */
+/** While no node seems to write, all journals are read once in so many turns anyway: a node may have died before it told the others. */
 const REST_TURNS = 10;
+/** With many journals it is this many turns for each, so that the cost of a node at rest does not grow with the cluster. */
+const REST_TURNS_EACH = 3;
 
 interface Position {
 	/** Segments that are not read to their end, oldest first. */
@@ -84,9 +86,10 @@ export class JournalFollower {
 		const [directory] = await files.states([JOURNAL_DIRECTORY]);
 		const written = directory == null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
 		if (isHurried && written === this.#written) return;
-		this.#quiet = written === undefined || written !== this.#written ? 0 : this.#quiet + 1;
+		this.#quiet = this.#isCaughtUp && written === this.#written ? this.#quiet + 1 : 0;
+		const restTurns = Math.max(REST_TURNS, REST_TURNS_EACH * this.#positions.size);
 		// Read once more after the last change: a record written during the previous read may have left the same mtime.
-		if (this.#quiet > 1 && this.#quiet % REST_TURNS !== 0) return;
+		if (this.#quiet > 1 && this.#quiet % restTurns !== 0) return;
 		await this.#look(files, isHurried);
 		this.#written = written;
 		this.#isCaughtUp = true;

@@ -271,6 +271,40 @@ test('a follower looks at the journals when one was written, and now and then', 
 	t.deepEqual(read, [1, 2, 3]);
 });
 
+test('a follower at rest looks at no more journals in a large cluster than in a small one', async t => {
+	const looksAmong = async (nodes: number): Promise<number> => {
+		const files = new MemoryJournal();
+		for (let i = 1; i <= nodes; i++) {
+			const {keeper, push} = keeperOn(files, {node: uuidOf(i)});
+			push(recordOf(1));
+			await keeper.turn();
+		}
+		const follower = new JournalFollower({
+			files: () => files,
+			onlyOnce: () => false,
+			onEntries: () => undefined,
+		});
+		for (let i = 0; i < 2; i++) await follower.turn();
+		const before = files.looks;
+		for (let i = 0; i < 600; i++) await follower.turn();
+		return files.looks - before;
+	};
+	t.is(await looksAmong(50), await looksAmong(4));
+});
+
+test('a follower rests while nobody has written any journal', async t => {
+	const files = new MemoryJournal();
+	let listings = 0;
+	files.listAgain = async () => Promise.resolve(listings++).then(() => null);
+	const follower = new JournalFollower({
+		files: () => files,
+		onlyOnce: () => false,
+		onEntries: () => undefined,
+	});
+	for (let i = 0; i < 10; i++) await follower.turn();
+	t.is(listings, 2);
+});
+
 test('a follower in a hurry finds the first record of a node in the turn after it was written', async t => {
 	const files = new MemoryJournal();
 	const read: number[] = [];
