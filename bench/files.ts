@@ -58,8 +58,8 @@ const whileChanging = async (host: Host): Promise<string> => {
 };
 
 const HEADER = [
-	'| files | making them | first copy | start | memory, MiB | one change a second, ms/s | memory then, MiB | `ls -lR` | `hfs_config backup` | joining |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'| files | making them | first copy | start | memory, MiB | one change a second, ms/s | memory then, MiB | `ls -lR` | memory then, MiB | `hfs_config backup` | joining |',
+	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
 ];
 
 /** One config server has the files; all else is measured on a second node. */
@@ -91,6 +91,8 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 	note(await whileChanging(node));
 	note(ofDaemon(node, rssMib).toFixed(0));
 	note(await timed(async () => node.run(['sh', '-c', `ls -lR ${ROOT}/many >/dev/null`], LIMIT)));
+	await delay(SETTLE_MS);
+	note(ofDaemon(node, rssMib).toFixed(0));
 	note(await timed(async () => hfs('backup', '/srv/backup.tar.gz')));
 	const join = async (): Promise<void> => {
 		await hfs('serve');
