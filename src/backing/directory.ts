@@ -119,10 +119,7 @@ const S_IFREG = 0o100000;
 const DOT = Buffer.from('.');
 /** Three numbers of 32 bits: for content, attributes and names. */
 const CHANGELOG_BYTES = 12;
-/**
- * How long `filesAgain` asks for no file while the directory does not change. A file that is replaced changes its directory; one that is
- * written in place, as by a repair, does not. After the same time a directory is found by its name again: another one may have it.
- */
+/** After this time a directory is found by its name again: another one may have it. */
 const KEPT_MS = 3000;
 /** One for each node whose journal is followed would be too many. */
 const ASKED_MAX = 16;
@@ -294,9 +291,15 @@ export class BackingDirectory {
 
 	/**
 	 * Names and contents of the files in a directory, sorted, at most `maxFiles`, without names that begin with a dot; null when there is
-	 * no such directory. While no name in the directory changes, it is asked only every KEPT_MS whether a file has.
+	 * no such directory. While no name in the directory changes, it is asked only every `keptMs` whether a file has: one that is
+	 * replaced changes its directory, one that is written in place does not.
 	 */
-	filesAgain(path: string, maxBytes: number, maxFiles: number): readonly FileContent[] | null {
+	filesAgain(
+		path: string,
+		maxBytes: number,
+		maxFiles: number,
+		keptMs: number,
+	): readonly FileContent[] | null {
 		const denied: string[] = [];
 		const attributes = this.#nowAt(path);
 		const files = (): FileContent[] | null =>
@@ -311,7 +314,7 @@ export class BackingDirectory {
 					denied.push(name);
 					return [];
 				}) ?? null;
-		const found = this.#remembered.get(`${path}/`, attributes, files, KEPT_MS);
+		const found = this.#remembered.get(`${path}/`, attributes, files, keptMs);
 		if (denied.length > 0) this.#remembered.forget(`${path}/`);
 		return found;
 	}

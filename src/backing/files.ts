@@ -12,6 +12,8 @@ import {lgetxattr, llistxattr} from '../posix/xattr.ts';
 
 const {O_WRONLY, O_APPEND, O_CREAT, O_EXCL, O_NOFOLLOW, O_TRUNC} = fs.constants;
 const CHUNK_BYTES = 65_536;
+/** Less than half of Node's pool, from which such buffers are cut. */
+const FIRST_CHUNK_BYTES = 2048;
 
 /** An error as node:fs throws it. */
 export const systemError = (code: string, what: string): NodeJS.ErrnoException =>
@@ -99,7 +101,9 @@ export const readWhole = (fd: number, maxBytes: number, path: string): Buffer =>
 	if (!stat.isFile()) throw systemError('EINVAL', `not a regular file: ${path}`);
 	const chunks: Buffer[] = [];
 	for (let total = 0; ;) {
-		const chunk = Buffer.allocUnsafe(Math.min(CHUNK_BYTES, maxBytes + 1 - total));
+		// Most files are small, and some are read every second.
+		const wanted = Math.max(FIRST_CHUNK_BYTES, Math.min(CHUNK_BYTES, Math.max(stat.size + 1, total)));
+		const chunk = Buffer.allocUnsafe(Math.min(wanted, maxBytes + 1 - total));
 		const n = fs.readSync(fd, chunk);
 		if (n === 0) return Buffer.concat(chunks);
 		total += n;

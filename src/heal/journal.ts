@@ -13,7 +13,7 @@ import {formatVector} from '../journal/vector.ts';
 import {FileVersions} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {type Pace, repeat} from '../repeat.ts';
+import {repeat} from '../repeat.ts';
 import {MountBacking} from './mount-backing.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount} from './ports.ts';
@@ -154,15 +154,15 @@ export class Journal {
 	start(): void {
 		const records = this.#o.overlay()?.records;
 		if (records !== undefined) void this.#writeWhenAsked(records);
-		const paced = (pace: Pace) => (): Pace => ({...pace, everyMs: this.#o.node.paceOf(pace.everyMs)});
+		const {node} = this.#o;
 		this.#ends = [
 			repeat(
 				WRITING,
 				async () => this.#write(),
 				() => (this.#keeper.waiting > 0 ? undefined : records?.untilPushed()),
 			),
-			repeat(paced(FOLLOWING), async () => this.#follow()),
-			repeat(paced(KEEPING), async () =>
+			repeat(node.paced(FOLLOWING), async () => this.#follow()),
+			repeat(node.paced(KEEPING), async () =>
 				this.#counted(async () => this.#keepHistory({nowMs: Date.now(), limitMs: KEEPING_LIMIT_MS})),
 			),
 		];

@@ -43,15 +43,18 @@ export const passes = (look: Look | undefined, failedForMs: number, own: NodeUui
 	return hasQuorum(look.set, own === undefined ? look.reachable : new Set([...look.reachable, own]));
 };
 
-/** Never rejects. */
-export const lookThrough = async (mount: GenerationMount): Promise<Look> => {
+/**
+ * Never rejects.
+ * @param keptMs default: MARKERS_KEPT_MS
+ */
+export const lookThrough = async (mount: GenerationMount, keptMs?: number): Promise<Look> => {
 	try {
 		if (mount.set === undefined) {
 			await mount.looking.listAgain('');
 			return {kind: 'local'};
 		}
 		const up = await mount.up();
-		const {record, markers} = await readStoredSet(mount.looking);
+		const {record, markers} = await readStoredSet(mount.looking, keptMs);
 		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, record, markers}};
 	} catch (error) {
 		if (mount.set === undefined || errorCodeOf(error) === 'HEKAFS_TIMEOUT') return {kind: 'silent'};

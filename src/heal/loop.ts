@@ -25,6 +25,7 @@ import {type Node} from './node.ts';
 import {isOrphaned} from './settle.ts';
 import {Reads, START_GRACE_MS} from './reads.ts';
 import {exportedSet, isBrickAsItOught, ownServer} from './serving.ts';
+import {MARKERS_KEPT_MS} from './store.ts';
 
 const debug = createDebug('hekafs:heal');
 
@@ -267,7 +268,7 @@ export class Loop {
 		}
 		const mount = node.current;
 		if (mount !== undefined) {
-			const look = await lookThrough(mount);
+			const look = await lookThrough(mount, node.paceOf(MARKERS_KEPT_MS));
 			debug('generation %d: %s', mount.generation, look.kind);
 			// Another generation may have come into use meanwhile: the answer of an older one is dropped (I6).
 			if (node.current === mount) {

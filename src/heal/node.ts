@@ -1,4 +1,5 @@
 /** The state that the loop, a change of the set and the requests of other nodes share: this node, its ports, and what it knows now. */
+import {type Pace} from '../repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Gate} from '../membership/gate.ts';
@@ -45,8 +46,8 @@ const DRAIN_LIMIT_MS = 3000;
 const DRAIN_POLL_MS = 5;
 /** A health check every ten seconds counts as use: it is to see what is true now. */
 const IDLE_AFTER_MS = 11_000;
-/** With the looks of two seconds that hang, it stays below the lease of the gate (src/membership/gate.ts). */
-const IDLE_FACTOR = 2;
+/** The most that the lease of the gate allows (src/membership/gate.ts): a rest of three seconds, and a look that hangs for two. */
+const IDLE_FACTOR = 3;
 
 export class Node {
 	readonly self: NodeUuid;
@@ -113,9 +114,13 @@ export class Node {
 		return this.acting !== undefined || this.state?.pending != null || this.switching.underWay;
 	}
 
-	/** Whether nobody has used this node's filesystem for a while. A config server is never idle: all nodes rely on it. */
+	/**
+	 * Whether nobody has used this node's filesystem for a while, and no watcher or hook waits for changes. A config server is never idle:
+	 * all nodes rely on it.
+	 */
 	get isIdle(): boolean {
-		return this.state?.brick == null && this.ports.overlay.idleForMs() >= IDLE_AFTER_MS;
+		const {overlay, isListening} = this.ports;
+		return this.state?.brick == null && overlay.idleForMs() >= IDLE_AFTER_MS && isListening?.() !== true;
 	}
 
 	/**
@@ -124,6 +129,11 @@ export class Node {
 	 */
 	paceOf(everyMs: number): number {
 		return this.isIdle ? everyMs * IDLE_FACTOR : everyMs;
+	}
+
+	/** A pace for `repeat` that is slower while this node is idle. */
+	paced(pace: Pace): () => Pace {
+		return () => ({...pace, everyMs: this.paceOf(pace.everyMs)});
 	}
 
 	/** For how long the mount in use has not answered at all, in ms. */
@@ -187,9 +197,9 @@ export class Node {
 	 * @returns false when it has to follow with the first; nothing has changed then
 	 */
 	defer(to: ServerSet, why: string, turnMs: number): boolean {
-		const {gate, overlay, isListening} = this.ports;
+		const {gate, overlay} = this.ports;
 		const isWell = gate.state === 'open' || this.switching.isDeferred;
-		if (!isWell || this.busy || !this.isIdle || overlay.hasLocks() || isListening?.() === true) return false;
+		if (!isWell || this.busy || !this.isIdle || overlay.hasLocks()) return false;
 		const text = `${why}; this node is idle, and follows within ${Math.ceil(turnMs / 1000)} s, or when it is used`;
 		this.switching.begin(text, setIdOf(to), SWITCHING_LIMIT_MS, turnMs);
 		this.switched();

@@ -81,11 +81,14 @@ const parsedOnce = <T>(parse: (name: string, content: Uint8Array) => T): typeof 
 const markerOf = parsedOnce(parseMarker);
 const recordOf = parsedOnce((_name, content) => parseSetRecord(content));
 
+/** For how long a marker that was written in place, as by a heal, may go unnoticed. hekafsd replaces markers, which is seen at once. */
+export const MARKERS_KEPT_MS = 3000;
+
 /** The record and all markers. Rejects when the mount does not answer or fails. */
-export const readStoredSet = async (store: Store): Promise<StoredSet> => {
+export const readStoredSet = async (store: Store, keptMs = MARKERS_KEPT_MS): Promise<StoredSet> => {
 	const recordBytes = await store.readAgain(MACHINERY.record, MAX_BYTES);
 	const record: RecordRead = recordBytes === null ? {kind: 'absent'} : recordOf('', recordBytes);
-	const files = (await store.filesAgain(MACHINERY.markers, MAX_BYTES, MAX_MARKERS)) ?? [];
+	const files = (await store.filesAgain(MACHINERY.markers, MAX_BYTES, MAX_MARKERS, keptMs)) ?? [];
 	return {record, markers: files.map(({name, content}) => markerOf(name, content))};
 };
 

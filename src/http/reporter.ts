@@ -86,7 +86,7 @@ export const makeReport = ({
 /** How often the text of `metrics` is renewed; it costs more than all other texts together. */
 const METRICS = {everyMs: 10_000};
 /** How often the other texts are renewed while the decision stays the same. */
-const TEXTS_MS = 2000;
+const TEXTS = {everyMs: 2000};
 const NO_REQUESTS: RequestFigures = {
 	workers: 0,
 	inFlight: 0,
@@ -150,8 +150,7 @@ export class Reporter {
 		const renew = async (): Promise<void> => {
 			this.#metrics = await this.metrics();
 		};
-		const texts = () => ({everyMs: this.#source.node.paceOf(TEXTS_MS)});
-		this.#ends = [repeat(METRICS, renew), repeat(texts, () => this.publish())];
+		this.#ends = [repeat(METRICS, renew), repeat(this.#source.node.paced(TEXTS), () => this.publish())];
 		void renew().then(() => this.publish());
 	}
 

@@ -57,7 +57,8 @@ const LIMITS = {
 	maxHeaderSize: 8 * 1024,
 	headersTimeout: 5000,
 	requestTimeout: 10_000,
-	connectionsCheckingInterval: 500,
+	/** Each check wakes the process, also when there is no connection. */
+	connectionsCheckingInterval: 2500,
 	keepAliveTimeout: 5000,
 	/** `false`: several Host headers or none are no reason to refuse; we don't use them. */
 	requireHostHeader: false,

@@ -217,8 +217,7 @@ export class Plugins implements Validation {
 		this.#publish();
 		// The validators are loaded already.
 		void this.#hooks.renew();
-		const pace = () => ({...LOOKING_AT_FOLDER, everyMs: this.#o.node.paceOf(LOOKING_AT_FOLDER.everyMs)});
-		this.#end = repeat(pace, async () => this.#renew());
+		this.#end = repeat(this.#o.node.paced(LOOKING_AT_FOLDER), async () => this.#renew());
 	}
 
 	/** Stops the hooks before the overlay is unmounted, which they may be using. Validators are needed until then. */

@@ -8,7 +8,7 @@ import {hasEnded, isRunning, readOrNothing} from '../posix/process-status.ts';
 import {type Guarded} from './launch-protocol.ts';
 
 /** The anchor keeps hekafsd's end of the channel open, so no event tells of its death. */
-const LOOK_MS = 500;
+const LOOK_MS = 1000;
 /** Longer than the next hekafsd needs to start on a busy machine. */
 const GIVE_UP_MS = 30_000;
 

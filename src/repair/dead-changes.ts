@@ -14,6 +14,8 @@ const TURNS = {everyMs: 1000, share: 10, restMaxMs: 10_000};
 const OLD_MS = 3000;
 /** While all servers are up, GlusterFS removes most marks itself within some seconds. */
 const OLD_WITH_ALL_MS = 10_000;
+/** While the node is healthy only one turn in so many looks at the brick: marks have to be OLD_WITH_ALL_MS old anyway. */
+const HEALTHY_TURNS = 3;
 /** The most names in one call. */
 const NAMES_MAX = 200;
 const LOOK_TIMEOUT_MS = 10_000;
@@ -24,6 +26,7 @@ export class DeadChanges {
 	#end: () => void = () => undefined;
 	#turning: Promise<void> = Promise.resolve();
 	#problem = '';
+	#turns = 0;
 
 	constructor(node: Node, marks: ChangeMarks) {
 		this.#node = node;
@@ -31,7 +34,7 @@ export class DeadChanges {
 	}
 
 	start(): void {
-		this.#end = repeat(TURNS, async () => (this.#turning = this.#turn()));
+		this.#end = repeat(this.#node.paced(TURNS), async () => (this.#turning = this.#turn()));
 	}
 
 	async stop(): Promise<void> {
@@ -48,7 +51,9 @@ export class DeadChanges {
 	async #turn(): Promise<void> {
 		const {ports, state} = this.#node;
 		const brick = state?.brick?.directory;
-		if (brick === undefined) return;
+		const gate = ports.gate.view();
+		const isHealthy = gate.state === 'open' && !gate.degraded;
+		if (brick === undefined || (isHealthy && ++this.#turns % HEALTHY_TURNS !== 0)) return;
 		try {
 			// While a server is away, the list of what it lacks may be long, and nothing is healed.
 			const areAllUp = this.#areAllUp;

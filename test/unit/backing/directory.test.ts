@@ -84,7 +84,7 @@ test('filesAgain: names and contents, without what is being written; a replaced 
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
 	const look = async (maxFiles = 9): Promise<string[] | undefined> =>
-		(await backing.call('filesAgain', ['d', 99, maxFiles], T))?.map(
+		(await backing.call('filesAgain', ['d', 99, maxFiles, Infinity], T))?.map(
 			({name, content}) => `${name}: ${Buffer.from(content).toString()}`,
 		);
 	t.is(await look(), undefined);
@@ -120,9 +120,9 @@ test('filesAgain does not remember that a file was denied once', async t => {
 	}
 	const directory = new Denying(root, undefined);
 	t.teardown(() => directory.close());
-	t.deepEqual(directory.filesAgain('d', 99, 9), []);
+	t.deepEqual(directory.filesAgain('d', 99, 9, Infinity), []);
 	directory.isDenying = false;
-	t.is(directory.filesAgain('d', 99, 9)?.length, 1);
+	t.is(directory.filesAgain('d', 99, 9, Infinity)?.length, 1);
 });
 
 test('append lands in the file that has the name, also after it was replaced or removed; few stay open, and none when the backing ends', async t => {

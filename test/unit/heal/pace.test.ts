@@ -10,9 +10,11 @@ test('a node without a brick takes its time while nobody asks it for anything; a
 		Object.assign(node.ports.overlay, {idleForMs: () => idleForMs});
 		return node.paceOf(1000);
 	};
-	t.is(paceOf(2, 60_000), 2000);
+	t.is(paceOf(2, 60_000), 3000);
 	t.is(paceOf(2, 10_000), 1000, 'a health check each ten seconds');
 	t.is(paceOf(1, 60_000), 1000);
+	Object.assign(run.cluster.daemon(2).node.ports, {isListening: () => true});
+	t.is(paceOf(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
 test('a node without a brick counts no heals while the config servers say that there are none', async t => {
