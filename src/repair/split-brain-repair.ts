@@ -242,8 +242,11 @@ export class SplitBrainRepair {
 			lines.push(`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set)}`);
 		if (lines.join('\n') !== this.#described) for (const line of lines) node.ports.log(line);
 		this.#described = lines.join('\n');
-		const {current} = node;
-		const split = current === undefined ? [] : await port.lookUp(current, paths.slice(0, FINDINGS_MAX));
+		const {current, look} = node;
+		// A mount that misses servers heals no name, and may fail for names that are in order.
+		const isWhole =
+			current !== undefined && look?.kind === 'seen' && look.view.up.size === set.servers.length;
+		const split = isWhole ? await port.lookUp(current, paths.slice(0, FINDINGS_MAX)) : [];
 		return this.#decide(bricks, set, [], new Set(split), wanted);
 	}
 

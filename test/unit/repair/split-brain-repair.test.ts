@@ -63,15 +63,17 @@ const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: 
 	const problems = new Map<string, Reason>();
 	const log: string[] = [];
 	const contradictory = new Set<string>();
+	const up = new Set(bricks.servers);
 	// All of a node that a repair touches: a whole one has two dozen parts.
 	const node = {
 		problems,
 		contradictory,
 		current: {set},
+		look: {kind: 'seen', view: {up}},
 		ports: {log: (text: string) => log.push(text)},
 	} as unknown as Node;
 	const repair = new SplitBrainRepair({node, port, policy: 'most', shown: path => `/${path}`});
-	return {repair, done, problems, log, contradictory};
+	return {repair, done, problems, log, contradictory, up};
 };
 
 test('P7: the loser is kept before anything happens to it', async t => {
@@ -154,7 +156,10 @@ test('a server that has not got the newer file yet is for GlusterFS to heal, wha
 
 test('a pending file whose name AFR finds unreadable is in split brain, though no directory is blamed', async t => {
 	const other = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
-	const {repair, done} = bricksWith({'a.conf': [copy(1), other]}, {}, ['a.conf']);
+	const {repair, done, up} = bricksWith({'a.conf': [copy(1), other]}, {}, ['a.conf']);
+	up.delete(uuidOf(2));
+	t.is((await repair.run(set))?.findings.length, 0, 'the mount misses a server');
+	up.add(uuidOf(2));
 	t.is((await repair.run(set))?.findings.length, 1);
 	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
 });
