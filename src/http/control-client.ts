@@ -179,7 +179,8 @@ const withWatch = async <T>(
 	work: (signal: AbortSignal, alive: () => void) => Promise<T>,
 ): Promise<T> => {
 	const silent = new AbortController();
-	const timer = setTimeout(() => silent.abort(), silenceMs);
+	// A hekafsd that takes another one's place has longer than that for its start.
+	const timer = setTimeout(() => (isRenewed(socketPath) ? timer.refresh() : silent.abort()), silenceMs);
 	try {
 		return await work(signal === undefined ? silent.signal : AbortSignal.any([signal, silent.signal]), () =>
 			timer.refresh(),

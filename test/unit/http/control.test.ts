@@ -194,6 +194,19 @@ test('who asks while another hekafsd takes the place of this one is answered by 
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath})).health, 'degraded');
 });
 
+test('a hekafsd that is slow to take over is not taken for a silent one', async t => {
+	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
+	t.teardown(async () => rm(directory, {recursive: true}));
+	const socketPath = join(directory, 's');
+	await writeFile(leftIn(directory), '');
+	const asked = t.notThrowsAsync(queryControl('/v1/status', {socketPath, silenceMs: 10}));
+	// Timers fire in their order, however busy the machine is.
+	await new Promise(resolve => setTimeout(resolve, 50));
+	await using node = await startNode({socketPath});
+	t.is(node.socketPath, socketPath);
+	await asked;
+});
+
 test('a long operation is not taken for a silent one', async t => {
 	await using node = await startNode({
 		control: recordingControl([], async () => new Promise(resolve => setTimeout(resolve, 5000))),
