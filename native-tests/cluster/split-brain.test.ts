@@ -131,8 +131,13 @@ nativeTest(
 			'metadata /d/meta of h2',
 			'type /d/type of h2',
 		]);
+		// Of d/unknown the same copy stays by either rule: on a slow machine it is also the newest by more than clocks may differ.
 		for (const {path, why} of items)
-			t.regex(why, path === 'd/unknown' ? /most servers have it/ : /its version contains the others/, path);
+			t.regex(
+				why,
+				path === 'd/unknown' ? /the versions can't decide/ : /its version contains the others/,
+				path,
+			);
 		const idOf = (path: string): string => items.find(item => item.path === path)!.id;
 		await follow(t, await adminOf(h1), 'docs/OPERATING.md', 'Split brain', {
 			' ID ': ` ${idOf('d/unknown')} `,
