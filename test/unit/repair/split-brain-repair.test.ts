@@ -64,13 +64,13 @@ const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: 
 	const log: string[] = [];
 	const contradictory = new Set<string>();
 	const up = new Set(bricks.servers);
-	// All of a node that a repair touches: a whole one has two dozen parts.
 	const node = {
 		problems,
 		contradictory,
 		current: {set},
 		look: {kind: 'seen', view: {up}},
 		ports: {log: (text: string) => log.push(text)},
+		// The cast: a whole node has two dozen parts, and a repair touches only these.
 	} as unknown as Node;
 	const repair = new SplitBrainRepair({node, port, policy: 'most', shown: path => `/${path}`});
 	return {repair, done, problems, log, contradictory, up};
