@@ -26,6 +26,10 @@ export type Look =
 	  }
 	| {readonly kind: 'local'};
 
+/** Whether the mount has answered, and is connected to every server of the set. Pure. */
+export const seesAll = (look: Look | undefined, set: ServerSet): boolean =>
+	look?.kind === 'seen' && set.servers.every(({uuid}) => look.view.up.has(uuid));
+
 /**
  * When a brick comes back under writers, GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /", observed), although it
  * reaches a quorum. A client that has lost its only brick tries again after 3 s. For that long writers wait, as they do for a silent

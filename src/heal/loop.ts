@@ -8,7 +8,7 @@ import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type ServerSet, setIdOf} from '../membership/server-set.ts';
-import {BrickWatch, lookThrough, QuorumWatch} from './look.ts';
+import {BrickWatch, lookThrough, QuorumWatch, seesAll} from './look.ts';
 import {type Heals, sleep} from './ports.ts';
 import {chooseCorrection, type Correction, correct} from './correct.ts';
 import {decide, type Decision, type Facts} from './decide.ts';
@@ -336,8 +336,7 @@ export class Loop {
 	/** Whether this node sees all servers of the set, and they say that they are healthy in it. */
 	#areServersClean(set: ServerSet): boolean {
 		const {node, knowledge} = this.#options;
-		const areUp = node.look?.kind === 'seen' && node.look.view.up.size === set.servers.length;
-		return areUp && isHealthyBy(knowledge().sets, set);
+		return seesAll(node.look, set) && isHealthyBy(knowledge().sets, set);
 	}
 
 	#noticeServers(): void {

@@ -5,6 +5,7 @@
 import {openBacking} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {type ChangeMarks} from '../gluster/cut-changes.ts';
+import {seesAll} from '../heal/look.ts';
 import {type Node} from '../heal/node.ts';
 import {repeat} from '../repeat.ts';
 
@@ -42,21 +43,15 @@ export class DeadChanges {
 		await this.#turning;
 	}
 
-	/** False while it is not known. */
-	get #areAllUp(): boolean {
-		const {current, look} = this.#node;
-		return look?.kind === 'seen' && current?.set?.servers.every(({uuid}) => look.view.up.has(uuid)) === true;
-	}
-
 	async #turn(): Promise<void> {
-		const {ports, state} = this.#node;
+		const {ports, state, current, look} = this.#node;
 		const brick = state?.brick?.directory;
 		const gate = ports.gate.view();
 		const isHealthy = gate.state === 'open' && !gate.degraded;
 		if (brick === undefined || (isHealthy && ++this.#turns % HEALTHY_TURNS !== 0)) return;
 		try {
 			// While a server is away, the list of what it lacks may be long, and nothing is healed.
-			const areAllUp = this.#areAllUp;
+			const areAllUp = current?.set !== undefined && seesAll(look, current.set);
 			const taken = await (areAllUp
 				? this.#marks.takeOld(brick, OLD_WITH_ALL_MS, ['dirty', 'xattrop'])
 				: this.#marks.takeOld(brick, OLD_MS, ['dirty']));

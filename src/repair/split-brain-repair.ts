@@ -8,6 +8,7 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {describeError} from '../errors.ts';
+import {seesAll} from '../heal/look.ts';
 import {type Node} from '../heal/node.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {
@@ -206,6 +207,7 @@ export class SplitBrainRepair {
 		if (!(await bricks.lock())) return undefined;
 		const first = await this.#decide(bricks, set, paths, node.contradictory, wanted);
 		const isExplained = first.findings.length + first.links.length > 0;
+		if (!isExplained) await this.#logStalled(bricks, set, paths);
 		const {findings, links, told} = isExplained ? first : await this.#lookByName(bricks, set, paths, wanted);
 		this.#tell(findings);
 		for (const {path, steps} of links) {
@@ -226,6 +228,16 @@ export class SplitBrainRepair {
 		return {findings, links: links.length};
 	}
 
+	/** Logs what each server has of the first paths that stay pending, unless the log has just said the same. */
+	async #logStalled(bricks: SingleBricks, set: ServerSet, paths: readonly string[]): Promise<void> {
+		const {node, shown} = this.#o;
+		const lines: string[] = [];
+		for (const path of paths.slice(0, DESCRIBED_MAX))
+			lines.push(`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set)}`);
+		if (lines.join('\n') !== this.#described) for (const line of lines) node.ports.log(line);
+		this.#described = lines.join('\n');
+	}
+
 	/**
 	 * For heals that stay pending without a contradiction that the changelogs show. The self-heal daemon finds a file by its gfid, and makes
 	 * it on a server only when that server is blamed for the file's directory. If that blame is lost, only a lookup by name ends the heal.
@@ -236,17 +248,10 @@ export class SplitBrainRepair {
 		paths: readonly string[],
 		wanted: NodeUuid | undefined,
 	): Promise<Decided> {
-		const {node, port, shown} = this.#o;
-		const lines: string[] = [];
-		for (const path of paths.slice(0, DESCRIBED_MAX))
-			lines.push(`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set)}`);
-		if (lines.join('\n') !== this.#described) for (const line of lines) node.ports.log(line);
-		this.#described = lines.join('\n');
-		const {current, look} = node;
+		const {current, look} = this.#o.node;
 		// A mount that misses servers heals no name, and may fail for names that are in order.
-		const isWhole =
-			current !== undefined && look?.kind === 'seen' && look.view.up.size === set.servers.length;
-		const split = isWhole ? await port.lookUp(current, paths.slice(0, FINDINGS_MAX)) : [];
+		const isWhole = current !== undefined && seesAll(look, set);
+		const split = isWhole ? await this.#o.port.lookUp(current, paths.slice(0, FINDINGS_MAX)) : [];
 		return this.#decide(bricks, set, [], new Set(split), wanted);
 	}
 
