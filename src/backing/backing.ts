@@ -83,12 +83,14 @@ export const directoryOf = (backing: Backing, limitMs: (name: keyof AllCalls) =>
 	});
 
 /**
- * To be called before something is removed because a file of the machinery is missing: GlusterFS may deny one that exists (ADR-0076).
- * @throws HekafsError HEKAFS_MOUNT_LOST when the file's directory, which must exist, lists it
+ * To be called before a file of the machinery counts as missing: GlusterFS may deny one that exists, or a directory above it (ADR-0076).
+ * @throws HekafsError HEKAFS_MOUNT_LOST when the name that was denied is in its directory's listing
  */
 export const requireMissing = async (files: Pick<Directory, 'listAgain'>, file: string): Promise<void> => {
-	const names = await files.listAgain(path.dirname(file));
-	if (names?.includes(path.basename(file)) === false) return;
+	const {dir, base} = path.parse(file);
+	const names = await files.listAgain(dir);
+	if (names === null && dir !== '') return requireMissing(files, dir);
+	if (names?.includes(base) === false) return;
 	throw new HekafsError('HEKAFS_MOUNT_LOST', `too few servers have ${file}`);
 };
 

@@ -8,7 +8,7 @@ import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts'
 import {type MountView} from '../membership/verdict.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount} from './ports.ts';
-import {readStoredSet} from './store.ts';
+import {readStoredSet, requireNoneDenied} from './store.ts';
 
 /**
  * The result of a look through a mount. `seen`: the mount answered. `silent`: it did not answer within the deadline, or a local directory
@@ -58,8 +58,10 @@ export const lookThrough = async (mount: GenerationMount, keptMs?: number): Prom
 			return {kind: 'local'};
 		}
 		const up = await mount.up();
-		const {record, markers} = await readStoredSet(mount.looking, keptMs);
-		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, record, markers}};
+		const stored = await readStoredSet(mount.looking, keptMs);
+		// GlusterFS denies files only while a server is away. The remedy for a missing marker would make a second file of that name.
+		if (up.size < mount.set.servers.length) await requireNoneDenied(mount.looking, mount.set, stored);
+		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, ...stored}};
 	} catch (error) {
 		if (mount.set === undefined || errorCodeOf(error) === 'HEKAFS_TIMEOUT') return {kind: 'silent'};
 		return {

@@ -1,5 +1,5 @@
 /** The backing filesystem for heal/: a directory whose operations all have deadlines, and its markers, record, change intent and secret. */
-import {type Backing, type Directory, directoryOf} from '../backing/backing.ts';
+import {type Backing, type Directory, directoryOf, requireMissing} from '../backing/backing.ts';
 import {type ChangeIntent, formatChange, parseChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {
@@ -90,6 +90,17 @@ export const readStoredSet = async (store: Store, keptMs = MARKERS_KEPT_MS): Pro
 	const record: RecordRead = recordBytes === null ? {kind: 'absent'} : recordOf('', recordBytes);
 	const files = (await store.filesAgain(MACHINERY.markers, MAX_BYTES, MAX_MARKERS, keptMs)) ?? [];
 	return {record, markers: files.map(({name, content}) => markerOf(name, content))};
+};
+
+/**
+ * Makes sure that the record and the markers of the set's servers that were not found are really missing.
+ * @throws HekafsError HEKAFS_MOUNT_LOST when GlusterFS has denied one that exists
+ */
+export const requireNoneDenied = async (store: Store, set: ServerSet, found: StoredSet): Promise<void> => {
+	if (found.record.kind === 'absent') await requireMissing(store, MACHINERY.record);
+	for (const {uuid} of set.servers)
+		if (!found.markers.some(({name}) => name === uuid))
+			await requireMissing(store, `${MACHINERY.markers}/${uuid}`);
 };
 
 export const writeRecord = async (store: Store, record: SetRecord): Promise<void> =>

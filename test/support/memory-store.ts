@@ -1,7 +1,10 @@
 /** A Store over bricks in memory, or over one of its own: the calls that heal/ makes on a mounted filesystem. */
 import {HekafsError} from '../../src/errors.ts';
 import {type Store} from '../../src/heal/store.ts';
+import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
+import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Entry} from './memory-bricks.ts';
+import {recordOf} from './sets.ts';
 
 /** The filesystem below a store. */
 export interface Tree {
@@ -154,3 +157,16 @@ export class MemoryTree implements Tree {
 /** Carries everything out at once. */
 // eslint-disable-next-line @typescript-eslint/require-await -- a rejection, not an exception, is what callers get
 export const atOnce: Carry = async (_what, effect) => effect();
+
+/** A filesystem with the record and the markers of a set. */
+export const treeOfSet = (set: ServerSet): MemoryTree => {
+	const tree = new MemoryTree();
+	tree.write('.hekafs', {kind: 'dir'});
+	tree.write('.hekafs/set', {kind: 'file', data: formatSetRecord(recordOf(set))});
+	tree.write('.hekafs/markers', {kind: 'dir'});
+	for (const server of set.servers) {
+		const data = formatMarker({format: 1, filesystemId: set.filesystemId, ...server, since: set.epoch});
+		tree.write(`.hekafs/markers/${server.uuid}`, {kind: 'file', data});
+	}
+	return tree;
+};

@@ -6,27 +6,13 @@ import {Node, type Ports} from '../../../src/heal/node.ts';
 import {type GenerationMount} from '../../../src/heal/ports.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
-import {formatMarker, formatSetRecord} from '../../../src/membership/marker.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
-import {atOnce, memoryStore, MemoryTree} from '../../support/memory-store.ts';
-import {markerOf, recordOf, setOf, uuidOf} from '../../support/sets.ts';
+import {atOnce, memoryStore, treeOfSet} from '../../support/memory-store.ts';
+import {setOf, uuidOf} from '../../support/sets.ts';
 import {type Daemon} from '../../support/simulated-daemon.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
 const SET = setOf(3, [1, 2, 3]);
-
-const treeOfSet = (): MemoryTree => {
-	const tree = new MemoryTree();
-	tree.write('.hekafs', {kind: 'dir'});
-	tree.write('.hekafs/set', {kind: 'file', data: formatSetRecord(recordOf(SET))});
-	tree.write('.hekafs/markers', {kind: 'dir'});
-	for (const number of [1, 2, 3])
-		tree.write(`.hekafs/markers/${uuidOf(number)}`, {
-			kind: 'file',
-			data: formatMarker(markerOf(number, {since: SET.epoch, filesystemId: SET.filesystemId})),
-		});
-	return tree;
-};
 
 /**
  * Quorum is back: a new generation and the mount in use race for it.
@@ -38,7 +24,7 @@ const race = async (
 ): Promise<{readonly inUse: number; readonly afterMs: number; readonly failed: unknown}> => {
 	const clock = new FakeClock();
 	const beganMs = clock.now();
-	const store = memoryStore(treeOfSet(), {}, atOnce);
+	const store = memoryStore(treeOfSet(SET), {}, atOnce);
 	const ended: number[] = [];
 	const mountAt = (generation: number, rightAtMs: number): GenerationMount => ({
 		generation: generation as Generation,

@@ -1,8 +1,10 @@
-/** What several looks in a row show: a quorum that can be had again, a brick that does not answer. */
+/** What a look shows, and several in a row: a quorum that can be had again, a brick that does not answer. */
 import test from 'ava';
-import {BrickWatch, type Look, QuorumWatch, STUCK_AFTER_MS} from '../../../src/heal/look.ts';
-import {type Generation} from '../../../src/membership/ids.ts';
+import {BrickWatch, type Look, lookThrough, QuorumWatch, STUCK_AFTER_MS} from '../../../src/heal/look.ts';
+import {type NodeUuid} from '../../../src/membership/ids.ts';
+import {atOnce, memoryStore, treeOfSet} from '../../support/memory-store.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
+import {generationOf} from '../../support/sets.ts';
 
 const SET = setOf(3, 1, 2, 3);
 const failed = (...reachable: readonly number[]): Look => ({
@@ -14,13 +16,41 @@ const failed = (...reachable: readonly number[]): Look => ({
 const seen = (...up: readonly number[]): Look => ({
 	kind: 'seen',
 	view: {
-		generation: 1 as Generation,
+		generation: generationOf(1),
 		mounted: SET,
 		up: new Set(up.map(uuidOf)),
 		record: {kind: 'absent'},
 		markers: [],
 	},
 });
+
+/** @returns what a look says, with one of three servers away, when lookups find nothing at a path and below it */
+const lookWithout = async (path: string, {isListed}: {readonly isListed: boolean}): Promise<string> => {
+	const [whole, rest] = [treeOfSet(SET), treeOfSet(SET)];
+	for (const name of [path, ...rest.below(path)]) rest.write(name, undefined);
+	const store = memoryStore(rest, {}, atOnce);
+	const listAgain = async (directory: string): Promise<readonly string[] | null> =>
+		(await store.listAgain(directory)) && ((isListed ? whole : rest).list(directory) ?? null);
+	const up = async (): Promise<ReadonlySet<NodeUuid>> => Promise.resolve(new Set([1, 3].map(uuidOf)));
+	const look = await lookThrough({
+		generation: generationOf(1),
+		set: SET,
+		path: '/gen/1',
+		looking: {...store, listAgain},
+		store,
+		up,
+		reachable: up,
+		alive: async () => Promise.resolve(true),
+		end: async () => Promise.resolve(),
+	});
+	return look.kind === 'failed' ? look.problem : look.kind;
+};
+
+for (const path of ['.hekafs', '.hekafs/set', '.hekafs/markers', `.hekafs/markers/${uuidOf(2)}`])
+	test(`${path} counts as missing only when its directory does not list it`, async t => {
+		t.is(await lookWithout(path, {isListed: true}), `too few servers have ${path}`);
+		t.is(await lookWithout(path, {isListed: false}), 'seen');
+	});
 
 test('back when it was lost and enough bricks take connections, until the mount has them', t => {
 	const watch = new QuorumWatch();
