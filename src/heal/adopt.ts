@@ -7,7 +7,7 @@ import {type NodeState} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorumWithout, hasServer, sameSet, type ServerSet, setIdOf} from '../membership/server-set.ts';
 import {judge, type Verdict} from '../membership/verdict.ts';
-import {type Look, lookThrough, passes, QuorumWatch} from './look.ts';
+import {type Look, lookThrough, passes, QuorumWatch, seesAll} from './look.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount, sleep} from './ports.ts';
 import {brickProblem, ownServer, serveAdopted, startBrick} from './serving.ts';
@@ -91,7 +91,9 @@ export const untilAgreed = async (
 		if (verdict.kind !== 'unknown' || leave(look)) return {look, verdict};
 		sayWhyNotMounted(node, look);
 		const outdated = node.heardEpoch > (mount.set?.epoch ?? 0);
-		if (outdated || node.ports.now() > deadline || !(await mount.alive())) {
+		// Only this node writes the record of a filesystem that it founds: if its brick answers without one, none will come.
+		const isCutOff = node.state?.founding === true && seesAll(look, node.state.set);
+		if (outdated || isCutOff || node.ports.now() > deadline || !(await mount.alive())) {
 			const problem = look.kind === 'failed' ? look.problem : 'it does not answer';
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',

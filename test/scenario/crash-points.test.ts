@@ -46,3 +46,17 @@ for (const [c, change] of CHANGES.entries()) {
 		}
 	});
 }
+
+test('a founding that was cut off before its record is undone without waiting for one', async t => {
+	const run = await before(CHANGES[0]!, SEED);
+	const {cluster} = run;
+	const {machine} = cluster.daemon(1);
+	cluster.dies = (_daemon, what) => (what.includes('.hekafs/secret') ? 'process' : undefined);
+	t.is(await run.request({kind: 'serve', node: 1}), undefined);
+	t.is(machine.state?.founding, true);
+	cluster.dies = () => undefined;
+	cluster.startDaemon(machine);
+	// Simulated time. A mount that may still get its record is waited for 25 s.
+	await run.pass(10_000);
+	t.is(machine.state, undefined);
+});
