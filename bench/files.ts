@@ -9,28 +9,31 @@ import {type Host} from '../native-tests/support/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--backups] [--write]
 
   --files N,N…    numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
   --join-up-to N  with more files, leave out the second config server, which takes longest (default: 20000)
+  --backups       measure only backups, in all clusters at the same time, to compare them on a machine whose speed varies
   --write         put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench:files writes from here -->';
+const BEGIN_BACKUPS = '<!-- npm run bench:files -- --backups writes from here -->';
 const END = '<!-- to here -->';
 const LIMIT = {timeoutMs: 3_600_000};
 const POLL_MS = 500;
 /** Threads that only a start needs have ended by then. */
 const SETTLE_MS = 15_000;
 const CHANGES = 20;
+const ARCHIVE = '/srv/backup.tar.gz';
 
 const FILL = `import os, sys
 from concurrent.futures import ThreadPoolExecutor
-count = int(sys.argv[1])
+root, count = sys.argv[1], int(sys.argv[2])
 def fill(first):
-    os.makedirs(f'${ROOT}/many/{first}')
+    os.makedirs(f'{root}/many/{first}')
     for n in range(first, min(first + 100, count)):
-        with open(f'${ROOT}/many/{first}/{n}.conf', 'wb') as file: file.write(os.urandom(2048))
+        with open(f'{root}/many/{first}/{n}.conf', 'wb') as file: file.write(os.urandom(2048))
 with ThreadPoolExecutor(4) as pool: list(pool.map(fill, range(0, count, 100)))`;
 
 const CHANGE = `for n in $(seq ${CHANGES}); do echo $n >${ROOT}/many/0/new && mv ${ROOT}/many/0/new ${ROOT}/many/0/0.conf; sleep 1; done`;
@@ -44,6 +47,11 @@ const timed = async (action: () => Promise<unknown>): Promise<string> => {
 
 const ofDaemon = (host: Host, figure: (pid: number) => number): number =>
 	ofProgram(processesOf(host), 'hekafsd', figure);
+
+const hfs = async (host: Host, ...args: readonly string[]): Promise<void> => {
+	const {exitCode, stderr} = await host.hfs(args, LIMIT);
+	if (exitCode !== 0) throw new Error(`hfs_config ${args.join(' ')}: ${stderr}`);
+};
 
 const stop = async (cluster: Cluster, host: Host): Promise<void> => {
 	cluster.daemon(host).signal('SIGTERM');
@@ -62,15 +70,14 @@ const HEADER = [
 	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
 ];
 
+const rowOf = (files: number, cells: ReadonlyArray<string | number>): string =>
+	`| ${[files.toLocaleString('en'), ...cells].join(' | ')} |`;
+
 /** One config server has the files; all else is measured on a second node. */
 const measure = async (files: number, isToJoin: boolean): Promise<readonly string[]> => {
 	// Without the log that tests want.
 	await using cluster = await Cluster.serving(2, 1, {env: {DEBUG: ''}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
-	const hfs = async (...args: readonly string[]): Promise<void> => {
-		const {exitCode, stderr} = await node.hfs(args, LIMIT);
-		if (exitCode !== 0) throw new Error(`hfs_config ${args.join(' ')}: ${stderr}`);
-	};
 	const untilCopied = async (): Promise<void> => {
 		const has = async (): Promise<boolean> => ((await statusOf(node)).copy?.files ?? 0) > files;
 		await waitFor(has, {deadlineMs: LIMIT.timeoutMs, intervalMs: POLL_MS, what: 'the first copy'});
@@ -81,7 +88,7 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 		cells.push(cell);
 	};
 	await stop(cluster, node);
-	note(await timed(async () => server.run(['python3', '-c', FILL, String(files)], LIMIT)));
+	note(await timed(async () => server.run(['python3', '-c', FILL, ROOT, String(files)], LIMIT)));
 	await cluster.start(node);
 	note(await timed(untilCopied));
 	await stop(cluster, node);
@@ -93,31 +100,100 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 	note(await timed(async () => node.run(['sh', '-c', `ls -lR ${ROOT}/many >/dev/null`], LIMIT)));
 	await delay(SETTLE_MS);
 	note(ofDaemon(node, rssMib).toFixed(0));
-	note(await timed(async () => hfs('backup', '/srv/backup.tar.gz')));
+	note(await timed(async () => hfs(node, 'backup', ARCHIVE)));
 	const join = async (): Promise<void> => {
-		await hfs('serve');
+		await hfs(node, 'serve');
 		await untilSentinel(node, 'healthy', true, LIMIT.timeoutMs);
 	};
 	note(isToJoin ? await timed(join) : '–');
 	return cells;
 };
 
+const BACKUPS_HEADER = [
+	'| files | backups | `hfs_config backup`, mean | for each file | processor time for each file: `hekafsd` | private mount | brick |',
+	'| --- | --- | --- | --- | --- | --- | --- |',
+];
+
+/** Makes the files past the overlay, which is quicker. */
+const fillPrivately = async (cluster: Cluster, files: number): Promise<void> => {
+	const server = cluster.host(1);
+	const mount = `/run/hekafs/gen/${(await statusOf(server)).gate.generation}`;
+	await server.run(['python3', '-c', FILL, mount, String(files)], LIMIT);
+};
+
+/** @returns for one backup on the second node, which has nothing in its caches: its ms, then the processor ms of each program of the table */
+const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
+	const node = cluster.host(2);
+	await stop(cluster, node);
+	await cluster.start(node);
+	await untilSentinel(node, 'writable', true);
+	const clocks = (): readonly number[] => [
+		performance.now(),
+		ofDaemon(node, processorMs),
+		ofProgram(processesOf(node), 'private mount', processorMs),
+		ofProgram(processesOf(cluster.host(1)), 'brick', processorMs),
+	];
+	const before = clocks();
+	await hfs(node, 'backup', ARCHIVE);
+	const spent = clocks().map((ms, i) => ms - before[i]!);
+	await node.run(['rm', ARCHIVE]);
+	return spent;
+};
+
+const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): string => {
+	const means = backups[0]!.map((_, i) => backups.reduce((sum, each) => sum + each[i]!, 0) / backups.length);
+	const forEach = means.map(ms => `${(ms / files).toFixed(2)} ms`);
+	return rowOf(files, [backups.length, `${(means[0]! / 1000).toFixed(1)} s`, ...forEach]);
+};
+
+/** Each cluster takes one backup after the other, until all have finished one. A backup that is still under way then does not count. */
+const backUpAtOnce = async (sizes: readonly number[]): Promise<readonly string[]> => {
+	const clusters: Cluster[] = [];
+	try {
+		for (const files of sizes) {
+			// With the smallest limit no node makes its copy, which would read the files, too.
+			const cluster = await Cluster.serving(2, 1, {env: {DEBUG: '', HEKAFS_COPY_LIMIT: '1'}});
+			clusters.push(cluster);
+			await fillPrivately(cluster, files);
+			process.stderr.write(`${files} files are made\n`);
+		}
+		const backups = sizes.map((): Array<readonly number[]> => []);
+		const goesOn = (): boolean => backups.some(each => each.length === 0);
+		const repeat = async (cluster: Cluster, i: number): Promise<void> => {
+			while (goesOn()) {
+				const spent = await coldBackup(cluster);
+				process.stderr.write(`${backupsRow(sizes[i]!, [spent])}\n`);
+				if (goesOn()) backups[i]!.push(spent);
+			}
+		};
+		await Promise.all(clusters.map(repeat));
+		return sizes.map((files, i) => backupsRow(files, backups[i]!));
+	} finally {
+		for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
+	}
+};
+
 const {values} = parseArgs({
 	options: {
 		files: {type: 'string', default: '100,2000'},
 		'join-up-to': {type: 'string', default: '20000'},
+		backups: {type: 'boolean', default: false},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
 });
 if (values.help) process.stdout.write(USAGE);
 else {
-	const rows = [...HEADER];
-	for (const files of values.files.split(',').map(Number))
-		rows.push(
-			`| ${[files.toLocaleString('en'), ...(await measure(files, files <= Number(values['join-up-to'])))].join(' | ')} |`,
-		);
+	const sizes = values.files.split(',').map(Number);
+	const rows = values.backups ? [...BACKUPS_HEADER, ...(await backUpAtOnce(sizes))] : [...HEADER];
+	if (!values.backups)
+		for (const files of sizes)
+			rows.push(rowOf(files, await measure(files, files <= Number(values['join-up-to']))));
 	const text = rows.join('\n');
 	process.stdout.write(`\n${text}\n`);
-	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
+	if (values.write)
+		writeFileSync(
+			DOCUMENT,
+			withGenerated(readFileSync(DOCUMENT, 'utf8'), values.backups ? BEGIN_BACKUPS : BEGIN, END, text),
+		);
 }

@@ -13,10 +13,11 @@ import {type Host} from '../native-tests/support/lab-host.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 import {median} from './summary.ts';
 
-const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--write]
+const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
 
   --nodes N,N…  sizes of the clusters, one after the other (default: 4,12)
   --seconds N   how long each is measured at rest (default: 120)
+  --rounds N    how often a config server retires and joins again (default: 3)
   --write       put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
@@ -30,8 +31,8 @@ const CALM_MS = 500;
 /** For each node, all of which copy the initial values at once. */
 const COPY_MS = 1000;
 const CHANGE_LIMIT_MS = 300_000;
-/** The table has the median of these. */
-const CHANGES = ['retire', 'serve', 'retire'] as const;
+const COMMANDS = ['retire', 'serve'] as const;
+type Command = (typeof COMMANDS)[number];
 /** After this time without a request a node counts as idle (src/heal/node.ts). */
 const IDLE_MS = 15_000;
 /** From this size on something stands in for glusterd, which would cost more than all that is measured. */
@@ -134,6 +135,7 @@ while not ended:
 print('longest', *longest, flush=True)`;
 
 interface Followed {
+	readonly command: Command;
 	/** From the command until all nodes use the new server set. */
 	readonly followedMs: number;
 	/** The longest pause of a writer meanwhile. */
@@ -145,7 +147,7 @@ interface Followed {
 }
 
 /** Changes the set by a command on the last config server, while the last node writes. */
-const follow = async (cluster: Cluster, command: 'retire' | 'serve'): Promise<Followed> => {
+const follow = async (cluster: Cluster, command: Command): Promise<Followed> => {
 	const {hosts} = cluster.lab;
 	const acting = hosts[SERVERS - 1]!;
 	const epoch = (await statusOf(acting)).set!.epoch + 1;
@@ -168,45 +170,61 @@ const follow = async (cluster: Cluster, command: 'retire' | 'serve'): Promise<Fo
 	for (const host of hosts) await untilSentinel(host, 'healthy', true);
 	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
 	const [pauseMs, pausedAfterMs] = [Number(longest) * 1000, Number(since) * 1000 - beganMs];
-	return {followedMs: Math.max(...times) - beganMs, pauseMs, pausedAfterMs, workMs};
+	return {command, followedMs: Math.max(...times) - beganMs, pauseMs, pausedAfterMs, workMs};
 };
 
-const HEADER = [
-	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file | all follow a change of the set | a writer pauses | other node: `hekafsd`, for the change | a writer of four nodes beside them pauses |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+const REST_HEADER = [
+	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file |',
+	'| --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+];
+const CHANGE_HEADER = [
+	'| nodes | command | all follow | other node: `hekafsd`, for the change | a writer pauses | a writer of four nodes beside them pauses | ratio of the pauses |',
+	'| --- | --- | --- | --- | --- | --- | --- |',
 ];
 
 const percent = (share: number): string => `${(share * 100).toFixed(0)} %`;
+const inSeconds = (ms: number): string => (ms / 1000).toFixed(ms < 2000 ? 2 : 1);
+const rowOf = (cells: ReadonlyArray<string | number>): string => `| ${cells.join(' | ')} |`;
 
-const row = (
+const restRow = (
 	count: number,
 	{costs, busy}: Awaited<ReturnType<typeof measure>>,
 	seenMs: number,
-	[changes, beside]: readonly [readonly Followed[], readonly Followed[]],
 ): string => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
 	const of = (among: readonly Cost[], key: keyof Cost): string =>
 		among.length === 0 ? '–' : median(among.map(cost => cost[key])).toFixed(0);
-	const seconds = (ms: number): string => `${(ms / 1000).toFixed(ms < 2000 ? 2 : 1)} s`;
-	const cells = [
+	const ownMs = costs.reduce((ms, {daemon, mount, brick}) => ms + daemon + mount + brick, 0);
+	return rowOf([
+		count,
 		of(servers, 'daemon'),
 		of(servers, 'brick'),
 		of(others, 'daemon'),
 		of(others, 'mount'),
 		of(others, 'mib'),
-		percent(
-			costs.reduce((ms, {daemon, mount, brick}) => ms + daemon + mount + brick, 0) /
-				1000 /
-				availableParallelism(),
-		),
+		percent(ownMs / 1000 / availableParallelism()),
 		percent(busy),
-		seconds(seenMs),
-		...(['followedMs', 'pauseMs', 'workMs'] as const).map(key =>
-			seconds(median(changes.map(change => change[key]))),
-		),
-		beside.length === 0 ? '–' : seconds(median(beside.map(({pauseMs}) => pauseMs))),
-	];
-	return `| ${[count, ...cells].join(' | ')} |`;
+		`${inSeconds(seenMs)} s`,
+	]);
+};
+
+/** The changes of a cluster, and those of the small one beside it. */
+type InTurn = readonly [Followed[], Followed[]];
+
+const changeRow = (count: number, command: Command, both: InTurn): string => {
+	const of = (changes: readonly Followed[], key: Exclude<keyof Followed, 'command'>): readonly number[] =>
+		changes.filter(change => change.command === command).map(change => change[key]);
+	const spread = (ms: readonly number[]): string =>
+		`${inSeconds(median(ms))} s [${inSeconds(Math.min(...ms))}–${inSeconds(Math.max(...ms))}]`;
+	const [pauses, beside] = [of(both[0], 'pauseMs'), of(both[1], 'pauseMs')];
+	return rowOf([
+		count,
+		`\`${command}\``,
+		`${inSeconds(median(of(both[0], 'followedMs')))} s`,
+		`${inSeconds(median(of(both[0], 'workMs')))} s`,
+		spread(pauses),
+		...(beside.length === 0 ? ['–', '–'] : [spread(beside), (median(pauses) / median(beside)).toFixed(2)]),
+	]);
 };
 
 /** Without the log that tests want. */
@@ -225,12 +243,11 @@ const found = async ({lab: {hosts}}: Cluster): Promise<void> => {
 	await config(hosts[0]!, 'init');
 };
 
-/** @returns the changes of the cluster, and those of the small one beside it */
-const followInTurn = async (cluster: Cluster): Promise<readonly [Followed[], Followed[]]> => {
+const followInTurn = async (cluster: Cluster, rounds: number): Promise<InTurn> => {
 	await using beside = cluster.lab.hosts.length < MANY ? undefined : await up(BESIDE);
 	if (beside !== undefined) await found(beside);
-	const changes: [Followed[], Followed[]] = [[], []];
-	for (const command of CHANGES)
+	const changes: InTurn = [[], []];
+	for (const command of Array.from({length: rounds}, () => COMMANDS).flat())
 		for (const [i, each] of [cluster, beside].entries()) {
 			if (each === undefined) continue;
 			const change = await follow(each, command);
@@ -244,25 +261,26 @@ const {values} = parseArgs({
 	options: {
 		nodes: {type: 'string', default: '4,12'},
 		seconds: {type: 'string', default: '120'},
+		rounds: {type: 'string', default: '3'},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
 });
 if (values.help) process.stdout.write(USAGE);
 else {
-	const rows = [...HEADER];
+	const [restRows, changeRows] = [[...REST_HEADER], [...CHANGE_HEADER]];
 	for (const count of values.nodes.split(',').map(Number)) {
 		await using cluster = await up(count);
 		const {hosts} = cluster.lab;
 		await found(cluster);
 		await delay(SETTLE_MS + count * COPY_MS);
 		const rest = await measure(hosts, Number(values.seconds));
-		process.stderr.write(`${count} nodes at rest: the machine is busy for ${percent(rest.busy)}\n`);
-		const seenMs = await untilSeen(hosts);
-		rows.push(row(count, rest, seenMs, await followInTurn(cluster)));
-		process.stdout.write(`${rows.at(-1)}\n`);
+		restRows.push(restRow(count, rest, await untilSeen(hosts)));
+		process.stderr.write(`${restRows.at(-1)}\n`);
+		const changes = await followInTurn(cluster, Number(values.rounds));
+		changeRows.push(...COMMANDS.map(command => changeRow(count, command, changes)));
 	}
-	const text = rows.join('\n');
+	const text = [...restRows, '', ...changeRows].join('\n');
 	process.stdout.write(`\n${text}\n`);
 	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
 }
