@@ -8,6 +8,7 @@ import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
+import {line, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--backups] [--write]
 
@@ -66,12 +67,18 @@ const whileChanging = async (host: Host): Promise<string> => {
 };
 
 const HEADER = [
-	'| files | making them | first copy | start | memory, MiB | one change a second, ms/s | memory then, MiB | `ls -lR` | memory then, MiB | `hfs_config backup` | joining |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'files',
+	'making them',
+	'first copy',
+	'start',
+	'memory, MiB',
+	'one change a second, ms/s',
+	'memory then, MiB',
+	'`ls -lR`',
+	'memory then, MiB',
+	'`hfs_config backup`',
+	'joining',
 ];
-
-const rowOf = (files: number, cells: ReadonlyArray<string | number>): string =>
-	`| ${[files.toLocaleString('en'), ...cells].join(' | ')} |`;
 
 /** One config server has the files; all else is measured on a second node. */
 const measure = async (files: number, isToJoin: boolean): Promise<readonly string[]> => {
@@ -84,7 +91,7 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 	};
 	const cells: string[] = [];
 	const note = (cell: string): void => {
-		process.stderr.write(`${files} files, ${HEADER[0]!.split('|')[cells.length + 2]!.trim()}: ${cell}\n`);
+		process.stderr.write(`${files} files, ${HEADER[cells.length + 1]}: ${cell}\n`);
 		cells.push(cell);
 	};
 	await stop(cluster, node);
@@ -106,12 +113,23 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 		await untilSentinel(node, 'healthy', true, LIMIT.timeoutMs);
 	};
 	note(isToJoin ? await timed(join) : '–');
-	return cells;
+	return [files.toLocaleString('en'), ...cells];
+};
+
+const filesTable = async (sizes: readonly number[], joinUpTo: number): Promise<string> => {
+	const rows: Array<readonly string[]> = [];
+	for (const files of sizes) rows.push(await measure(files, files <= joinUpTo));
+	return table(HEADER, rows);
 };
 
 const BACKUPS_HEADER = [
-	'| files | backups | `hfs_config backup`, mean | for each file | processor time for each file: `hekafsd` | private mount | brick |',
-	'| --- | --- | --- | --- | --- | --- | --- |',
+	'files',
+	'backups',
+	'`hfs_config backup`, mean',
+	'for each file',
+	'processor time for each file: `hekafsd`',
+	'private mount',
+	'brick',
 ];
 
 /** Makes the files past the overlay, which is quicker. */
@@ -140,14 +158,19 @@ const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
 	return spent;
 };
 
-const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): string => {
+const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): readonly string[] => {
 	const means = backups[0]!.map((_, i) => backups.reduce((sum, each) => sum + each[i]!, 0) / backups.length);
 	const forEach = means.map(ms => `${(ms / files).toFixed(2)} ms`);
-	return rowOf(files, [backups.length, `${(means[0]! / 1000).toFixed(1)} s`, ...forEach]);
+	return [
+		files.toLocaleString('en'),
+		String(backups.length),
+		`${(means[0]! / 1000).toFixed(1)} s`,
+		...forEach,
+	];
 };
 
 /** Each cluster takes one backup after the other, until all have finished one. A backup that is still under way then does not count. */
-const backUpAtOnce = async (sizes: readonly number[]): Promise<readonly string[]> => {
+const backupsTable = async (sizes: readonly number[]): Promise<string> => {
 	const clusters: Cluster[] = [];
 	try {
 		for (const files of sizes) {
@@ -162,12 +185,15 @@ const backUpAtOnce = async (sizes: readonly number[]): Promise<readonly string[]
 		const repeat = async (cluster: Cluster, i: number): Promise<void> => {
 			while (goesOn()) {
 				const spent = await coldBackup(cluster);
-				process.stderr.write(`${backupsRow(sizes[i]!, [spent])}\n`);
+				process.stderr.write(`${line(backupsRow(sizes[i]!, [spent]))}\n`);
 				if (goesOn()) backups[i]!.push(spent);
 			}
 		};
 		await Promise.all(clusters.map(repeat));
-		return sizes.map((files, i) => backupsRow(files, backups[i]!));
+		return table(
+			BACKUPS_HEADER,
+			sizes.map((files, i) => backupsRow(files, backups[i]!)),
+		);
 	} finally {
 		for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
 	}
@@ -185,11 +211,7 @@ const {values} = parseArgs({
 if (values.help) process.stdout.write(USAGE);
 else {
 	const sizes = values.files.split(',').map(Number);
-	const rows = values.backups ? [...BACKUPS_HEADER, ...(await backUpAtOnce(sizes))] : [...HEADER];
-	if (!values.backups)
-		for (const files of sizes)
-			rows.push(rowOf(files, await measure(files, files <= Number(values['join-up-to']))));
-	const text = rows.join('\n');
+	const text = await (values.backups ? backupsTable(sizes) : filesTable(sizes, Number(values['join-up-to'])));
 	process.stdout.write(`\n${text}\n`);
 	if (values.write)
 		writeFileSync(

@@ -11,7 +11,7 @@ import {Cluster, config, ROOT, statusOf, untilSentinel} from '../native-tests/su
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
-import {median} from './summary.ts';
+import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
 
@@ -174,29 +174,40 @@ const follow = async (cluster: Cluster, command: Command): Promise<Followed> => 
 };
 
 const REST_HEADER = [
-	'| nodes | server: `hekafsd` | server: brick | other node: `hekafsd` | other node: private mount | other node: memory, MiB | all nodes, of the machine | the machine is busy | all see a new file |',
-	'| --- | --- | --- | --- | --- | --- | --- | --- | --- |',
+	'nodes',
+	'server: `hekafsd`',
+	'server: brick',
+	'other node: `hekafsd`',
+	'other node: private mount',
+	'other node: memory, MiB',
+	'all nodes, of the machine',
+	'the machine is busy',
+	'all see a new file',
 ];
 const CHANGE_HEADER = [
-	'| nodes | command | all follow | other node: `hekafsd`, for the change | a writer pauses | a writer of four nodes beside them pauses | ratio of the pauses |',
-	'| --- | --- | --- | --- | --- | --- | --- |',
+	'nodes',
+	'command',
+	'all follow',
+	'other node: `hekafsd`, for the change',
+	'a writer pauses',
+	'a writer of four nodes beside them pauses',
+	'ratio of the pauses',
 ];
 
 const percent = (share: number): string => `${(share * 100).toFixed(0)} %`;
 const inSeconds = (ms: number): string => (ms / 1000).toFixed(ms < 2000 ? 2 : 1);
-const rowOf = (cells: ReadonlyArray<string | number>): string => `| ${cells.join(' | ')} |`;
 
 const restRow = (
 	count: number,
 	{costs, busy}: Awaited<ReturnType<typeof measure>>,
 	seenMs: number,
-): string => {
+): string[] => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
 	const of = (among: readonly Cost[], key: keyof Cost): string =>
 		among.length === 0 ? '–' : median(among.map(cost => cost[key])).toFixed(0);
 	const ownMs = costs.reduce((ms, {daemon, mount, brick}) => ms + daemon + mount + brick, 0);
-	return rowOf([
-		count,
+	return [
+		String(count),
 		of(servers, 'daemon'),
 		of(servers, 'brick'),
 		of(others, 'daemon'),
@@ -205,26 +216,26 @@ const restRow = (
 		percent(ownMs / 1000 / availableParallelism()),
 		percent(busy),
 		`${inSeconds(seenMs)} s`,
-	]);
+	];
 };
 
 /** The changes of a cluster, and those of the small one beside it. */
 type InTurn = readonly [Followed[], Followed[]];
 
-const changeRow = (count: number, command: Command, both: InTurn): string => {
+const changeRow = (count: number, command: Command, both: InTurn): string[] => {
 	const of = (changes: readonly Followed[], key: Exclude<keyof Followed, 'command'>): readonly number[] =>
 		changes.filter(change => change.command === command).map(change => change[key]);
 	const spread = (ms: readonly number[]): string =>
 		`${inSeconds(median(ms))} s [${inSeconds(Math.min(...ms))}–${inSeconds(Math.max(...ms))}]`;
 	const [pauses, beside] = [of(both[0], 'pauseMs'), of(both[1], 'pauseMs')];
-	return rowOf([
-		count,
+	return [
+		String(count),
 		`\`${command}\``,
 		`${inSeconds(median(of(both[0], 'followedMs')))} s`,
 		`${inSeconds(median(of(both[0], 'workMs')))} s`,
 		spread(pauses),
 		...(beside.length === 0 ? ['–', '–'] : [spread(beside), (median(pauses) / median(beside)).toFixed(2)]),
-	]);
+	];
 };
 
 /** Without the log that tests want. */
@@ -268,7 +279,8 @@ const {values} = parseArgs({
 });
 if (values.help) process.stdout.write(USAGE);
 else {
-	const [restRows, changeRows] = [[...REST_HEADER], [...CHANGE_HEADER]];
+	const restRows: string[][] = [];
+	const changeRows: string[][] = [];
 	for (const count of values.nodes.split(',').map(Number)) {
 		await using cluster = await up(count);
 		const {hosts} = cluster.lab;
@@ -276,11 +288,11 @@ else {
 		await delay(SETTLE_MS + count * COPY_MS);
 		const rest = await measure(hosts, Number(values.seconds));
 		restRows.push(restRow(count, rest, await untilSeen(hosts)));
-		process.stderr.write(`${restRows.at(-1)}\n`);
+		process.stderr.write(`${line(restRows.at(-1)!)}\n`);
 		const changes = await followInTurn(cluster, Number(values.rounds));
 		changeRows.push(...COMMANDS.map(command => changeRow(count, command, changes)));
 	}
-	const text = [...restRows, '', ...changeRows].join('\n');
+	const text = `${table(REST_HEADER, restRows)}\n\n${table(CHANGE_HEADER, changeRows)}`;
 	process.stdout.write(`\n${text}\n`);
 	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), BEGIN, END, text));
 }

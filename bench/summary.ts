@@ -85,8 +85,10 @@ const digits = (value: number): string =>
 const spreadText = ({median: middle, min, max}: Spread): string =>
 	`${digits(middle)} [${digits(min)}–${digits(max)}]`;
 
-const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
-const table = (head: readonly string[], body: ReadonlyArray<readonly string[]>): string =>
+/** One row of a Markdown table. */
+export const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
+/** A Markdown table. */
+export const table = (head: readonly string[], body: ReadonlyArray<readonly string[]>): string =>
 	[line(head), line(head.map(() => '---')), ...body.map(line)].join('\n');
 
 const MIB_PER_BLOCK = 1 / 8;
