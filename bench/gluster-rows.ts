@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import {startBrick} from '../src/gluster/brick.ts';
 import {prepareBrick} from '../src/gluster/brick-directory.ts';
 import {cleanStale} from '../src/gluster/daemon.ts';
-import {type ClientMount, mountGeneration, type MountOptions} from '../src/gluster/client-mount.ts';
+import {type ClientMount, mountGeneration, type ClientMountOptions} from '../src/gluster/client-mount.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from '../src/membership/ids.ts';
 import {makeServerSet, type Server, type ServerSet} from '../src/membership/server-set.ts';
 import {brickVolfile, clientVolfile} from '../src/gluster/volfile.ts';
@@ -91,7 +91,7 @@ export class BenchServers implements AsyncDisposable {
 	async mount(
 		name: string,
 		change = (text: string): string => text,
-		times: Pick<MountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
+		times: Pick<ClientMountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
 	): Promise<ClientMount> {
 		const mount = await mountGeneration({
 			volfile: change(clientVolfile({set: this.set})),

@@ -12,7 +12,7 @@ export interface ExchangeOptions {
 	readonly onAnswer?: () => void;
 }
 
-export interface Answer {
+export interface HttpResponse {
 	readonly status: number;
 	readonly headers: IncomingHttpHeaders;
 	readonly body: Buffer;
@@ -24,7 +24,7 @@ export class TooLargeError extends Error {
 }
 
 /** Rejects with the socket's error, a TooLargeError, or an AbortError when the signal fires. */
-export const exchange = async (options: ExchangeOptions): Promise<Answer> =>
+export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> =>
 	await new Promise((resolve, reject) => {
 		const {body, maxBytes, onData} = options;
 		const request = httpRequest({

@@ -7,7 +7,7 @@ import {join} from 'node:path';
 import {startBrick, stopBrick} from '../../src/gluster/brick.ts';
 import {prepareBrick} from '../../src/gluster/brick-directory.ts';
 import {cleanStale} from '../../src/gluster/daemon.ts';
-import {mountGeneration, type ClientMount, type MountOptions} from '../../src/gluster/client-mount.ts';
+import {mountGeneration, type ClientMount, type ClientMountOptions} from '../../src/gluster/client-mount.ts';
 import {findProcessesBelow, type VerifiedProcess} from '../../src/gluster/process.ts';
 import {clientVolfile, serverVolfile, type TestBrick} from './volfiles.ts';
 
@@ -86,7 +86,7 @@ export class GlusterLab implements AsyncDisposable {
 	}
 
 	/** Options of a new mount of the first `count` bricks. */
-	mountOptions(count: number, exported = EXPORTED): MountOptions {
+	mountOptions(count: number, exported = EXPORTED): ClientMountOptions {
 		const name = `gen-${++this.#mounts}`;
 		return {
 			volfile: clientVolfile(this.bricks(count), exported, FILESYSTEM_ID),

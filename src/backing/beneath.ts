@@ -32,7 +32,7 @@ export const openBeneath = (root: number, path: Uint8Array, flags: number): numb
  * The place that a path names, whether or not something is there: a name in a directory that is held open. It stays the same place whatever
  * users do with the names that lead to it.
  */
-export class Place implements Disposable {
+export class ResolvedPath implements Disposable {
 	readonly #directory: number;
 	/** For calls that take a path. They must not follow a symbolic link that is there. */
 	readonly full: Buffer;

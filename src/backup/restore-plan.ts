@@ -1,26 +1,26 @@
 /** Compares an unpacked archive with the tree, and plans the changes of a restore. Pure. */
-import {type Entry, type Kind} from './tree-look.ts';
+import {type ScannedFile, type FileKind} from './tree-look.ts';
 
-export interface Found extends Entry {
+export interface DigestedFile extends ScannedFile {
 	/** Extended attributes and the content or target, as one text for comparison. */
 	readonly digest: string;
 }
-export type Tree = ReadonlyMap<string, Found>;
+export type Tree = ReadonlyMap<string, DigestedFile>;
 
 /** `make`: it is not there; `replace`: it is different; `adjust`: a directory's attributes; `remove`: it is not in the archive. */
 type What = 'make' | 'replace' | 'adjust' | 'remove';
 
-export interface Change {
+export interface RestoreAction {
 	readonly what: What;
 	readonly path: string;
-	readonly kind: Kind;
+	readonly kind: FileKind;
 	/** Another path of the archive that is the same file: a hard link. */
 	readonly linkOf: string | undefined;
 }
 
 export interface RestorePlan {
 	/** In the order in which they are made. */
-	readonly changes: readonly Change[];
+	readonly changes: readonly RestoreAction[];
 	/** The number of entries that need no change. */
 	readonly same: number;
 	/** Paths of the tree that are not in the archive and stay. */
@@ -30,7 +30,7 @@ export interface RestorePlan {
 }
 
 /** @param isRoot its time also changes with the machinery's hidden directory */
-const sameAttributes = (a: Found, b: Found, isRoot = false): boolean =>
+const sameAttributes = (a: DigestedFile, b: DigestedFile, isRoot = false): boolean =>
 	a.kind === b.kind &&
 	a.uid === b.uid &&
 	a.gid === b.gid &&
@@ -47,12 +47,12 @@ const parentsOf = (path: string): string[] => {
 const placeFiles = (
 	archive: Tree,
 	tree: Tree,
-): {readonly changes: readonly Change[]; readonly same: number} => {
+): {readonly changes: readonly RestoreAction[]; readonly same: number} => {
 	/** For each file of the archive: its first path, and whether a new file is written there. */
 	const first = new Map<bigint, {readonly path: string; readonly anew: boolean}>();
 	/** For each file of the tree: the file of the archive that it matches. */
 	const claimed = new Map<bigint, bigint>();
-	const changes: Change[] = [];
+	const changes: RestoreAction[] = [];
 	let same = 0;
 	for (const [path, entry] of archive) {
 		if (entry.kind === 'directory') continue;
@@ -84,9 +84,14 @@ export const planRestore = (archive: Tree, tree: Tree, remove: boolean): Restore
 	const inTheWay = [...archive].flatMap(([path, {kind}]) =>
 		kind !== 'directory' && tree.get(path)?.kind === 'directory' ? [path] : [],
 	);
-	const change = (what: What, path: string, kind: Kind): Change => ({what, path, kind, linkOf: undefined});
+	const change = (what: What, path: string, kind: FileKind): RestoreAction => ({
+		what,
+		path,
+		kind,
+		linkOf: undefined,
+	});
 	// Deepest first.
-	const removals = (paths: readonly string[]): Change[] =>
+	const removals = (paths: readonly string[]): RestoreAction[] =>
 		[...paths].reverse().map(path => change('remove', path, tree.get(path)!.kind));
 	const blocked = missing.filter(path => parentsOf(path).some(parent => inTheWay.includes(parent)));
 	const directories = [...archive].filter(([, entry]) => entry.kind === 'directory');

@@ -7,7 +7,7 @@ import * as fs from 'node:fs';
 import {existsSync, lstatSync, mkdtempSync, readdirSync, rmSync} from 'node:fs';
 import path from 'node:path';
 import {setImmediate as turn} from 'node:timers/promises';
-import {Place} from '../backing/beneath.ts';
+import {ResolvedPath} from '../backing/beneath.ts';
 import {isCode, systemError} from '../backing/files.ts';
 import {HekafsError} from '../errors.ts';
 import {futimens, utimensat} from '../posix/attributes.ts';
@@ -17,8 +17,14 @@ import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX_SIZE} from '../posix/statx.ts';
 import {fremovexattr, fsetxattr, readUserXattrs} from '../posix/xattr.ts';
 import {type Compression, listArchive, membersProblems, unpackArchive} from './archive.ts';
-import {type Change, type Found, planRestore, type RestorePlan, type Tree} from './restore-plan.ts';
-import {type Entry, entryOf, fullPath, type Look, lookAt} from './tree-look.ts';
+import {
+	type RestoreAction,
+	type DigestedFile,
+	planRestore,
+	type RestorePlan,
+	type Tree,
+} from './restore-plan.ts';
+import {type ScannedFile, entryOf, fullPath, type TreeScan, lookAt} from './tree-look.ts';
 
 /** `hekafs-restore-<process>-<random>` */
 const UNPACK_PREFIX = 'hekafs-restore-';
@@ -79,7 +85,7 @@ const xattrsText = (full: Buffer): string => {
 	}
 };
 
-const digestOf = (full: Buffer, {kind}: Entry): string => {
+const digestOf = (full: Buffer, {kind}: ScannedFile): string => {
 	const hash = createHash('sha256');
 	if (kind === 'symlink') return hash.update(fs.readlinkSync(full, {encoding: 'buffer'})).digest('hex');
 	if (kind === 'file') addContent(hash, full);
@@ -91,8 +97,13 @@ const digestOf = (full: Buffer, {kind}: Entry): string => {
  * @param only the paths that need a digest; the others get an empty one
  * @throws HekafsError HEKAFS_REFUSED when something can't be read
  */
-const digested = (root: string, look: Look, only: (path: string) => boolean, signal: AbortSignal): Tree => {
-	const tree = new Map<string, Found>();
+const digested = (
+	root: string,
+	look: TreeScan,
+	only: (path: string) => boolean,
+	signal: AbortSignal,
+): Tree => {
+	const tree = new Map<string, DigestedFile>();
 	for (const [path, entry] of look) {
 		signal.throwIfAborted();
 		const full = fullPath(root, path);
@@ -153,7 +164,7 @@ export const requireSame = (fd: number, ino: bigint): void => {
 export const inoAt = (full: Buffer): bigint => BigInt.asUintN(64, lstatSync(full, {bigint: true}).ino);
 
 /** Extended attributes, owner, mode and time of an open file or directory, exactly those of `from`. */
-const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Entry): void => {
+const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: ScannedFile): void => {
 	fs.fchownSync(fd, uid, gid);
 	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
 	try {
@@ -174,7 +185,7 @@ const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Entry
  * Gives a directory the attributes of `from`, of which `entry` tells some.
  * @param ino its inode number. Who may rename it could put somebody else's in its place, to get that one's owner and mode
  */
-export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: Entry): void => {
+export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
 	try {
 		requireSame(fd, ino);
@@ -190,7 +201,7 @@ interface ApplyOptions {
 	readonly root: string;
 	readonly archive: Tree;
 	/** The tree as it was when the changes were planned. */
-	readonly tree: Look;
+	readonly tree: TreeScan;
 	readonly signal: AbortSignal;
 	readonly progress: (text: string, done: number, total: number) => void;
 }
@@ -217,7 +228,7 @@ class Apply {
 		return [...this.#left];
 	}
 
-	change(change: Change): void {
+	change(change: RestoreAction): void {
 		const {path, kind, what, linkOf} = change;
 		const isKept = linkOf === undefined || !this.#left.has(linkOf);
 		const isAdded = what === 'make' || what === 'adjust' || (what === 'remove' && kind === 'directory');
@@ -233,7 +244,7 @@ class Apply {
 		}
 	}
 
-	#change({what, path, kind, linkOf}: Change): void {
+	#change({what, path, kind, linkOf}: RestoreAction): void {
 		if (what === 'remove') {
 			this.#remove(path, kind);
 			return;
@@ -267,7 +278,7 @@ class Apply {
 	}
 
 	/** What a user has removed since the look, or a restore that was cut off had left, is gone already. */
-	#remove(path: string, kind: Change['kind']): void {
+	#remove(path: string, kind: RestoreAction['kind']): void {
 		try {
 			using place = this.#placeOf(path);
 			if (kind === 'directory') fs.rmdirSync(place.full);
@@ -291,13 +302,13 @@ class Apply {
 		}
 	}
 
-	#placeOf(path: string): Place {
-		return new Place(this.#o.root, Buffer.from(path, 'latin1'));
+	#placeOf(path: string): ResolvedPath {
+		return new ResolvedPath(this.#o.root, Buffer.from(path, 'latin1'));
 	}
 
 	/** @param isNew nothing may have the name: what others have made since the look is in no backup */
 	#put(
-		place: Place,
+		place: ResolvedPath,
 		path: string,
 		{linkOf, isNew}: {readonly linkOf: string | undefined; readonly isNew: boolean},
 	): void {
@@ -325,7 +336,7 @@ class Apply {
 		}
 	}
 
-	#writeFile(temporary: Buffer, source: Buffer, entry: Found): void {
+	#writeFile(temporary: Buffer, source: Buffer, entry: DigestedFile): void {
 		const fd = fs.openSync(temporary, 'wx', 0o600);
 		try {
 			copyContent(source, fd);
@@ -360,7 +371,7 @@ const failed = (path: string, done: number, error: unknown): HekafsError => {
  * @throws HekafsError HEKAFS_REFUSED, HEKAFS_NO_SPACE: the changes so far stay, and the same restore can be run again
  */
 const applyRestore = async (
-	changes: readonly Change[],
+	changes: readonly RestoreAction[],
 	options: ApplyOptions,
 ): Promise<readonly string[]> => {
 	const {archive, signal, progress} = options;
@@ -401,7 +412,7 @@ interface RestoreOptions {
 	readonly progress: (text: string, done?: number, total?: number) => void;
 }
 
-const mayBeSame = (a: Entry | undefined, b: Entry | undefined): boolean =>
+const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
 /** An unpacked archive, and the changes that it would make. */
@@ -409,13 +420,13 @@ export class Unpacked implements Disposable {
 	readonly plan: RestorePlan;
 	readonly #directory: string;
 	readonly #archive: Tree;
-	readonly #tree: Look;
+	readonly #tree: TreeScan;
 	readonly #o: RestoreOptions;
 
 	private constructor(
 		options: RestoreOptions,
 		directory: string,
-		{archive, tree}: {readonly archive: Tree; readonly tree: Look},
+		{archive, tree}: {readonly archive: Tree; readonly tree: TreeScan},
 		plan: RestorePlan,
 	) {
 		this.#o = options;

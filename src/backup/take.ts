@@ -4,7 +4,7 @@ import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type Compression, compressionOf, writeArchive} from './archive.ts';
-import {differing, type Entry, innermost, type Look, lookAt} from './tree-look.ts';
+import {differing, type ScannedFile, innermost, type TreeScan, lookAt} from './tree-look.ts';
 
 /**
  * The rest between a look and the reading, and before the next look. It is longer than the private mount's kernel side keeps attributes
@@ -14,7 +14,7 @@ const SETTLE_MS = 300;
 /** A member's header in tar, and the rest of its last block. */
 const MEMBER_BYTES = 1024;
 
-export interface Taken {
+export interface BackupResult {
 	readonly file: string;
 	readonly entries: number;
 	/** Of content. */
@@ -102,9 +102,9 @@ const openPart = (part: string, file: string): number => {
 };
 
 /** What goes into the archive. */
-const isKept = ({kind}: Entry): boolean => kind !== 'other';
+const isKept = ({kind}: ScannedFile): boolean => kind !== 'other';
 
-const bytesOf = (look: Look): number =>
+const bytesOf = (look: TreeScan): number =>
 	[...look.values()].reduce((sum, {kind, size}) => sum + (kind === 'file' ? size : 0), 0);
 
 /**
@@ -116,7 +116,7 @@ const attempt = async (
 	compression: Compression,
 	part: string,
 	file: string,
-): Promise<{readonly look: Look; readonly changed: readonly string[]; readonly asOfMs: number}> => {
+): Promise<{readonly look: TreeScan; readonly changed: readonly string[]; readonly asOfMs: number}> => {
 	progress('looking at the tree');
 	const look = await lookAt(root, {signal});
 	await delay(SETTLE_MS, undefined, {signal});
@@ -153,7 +153,7 @@ const syncFile = (file: string): void => {
  * Takes a backup. When the looks before and after the reading are equal, the archive is the tree as it was all that time.
  * @throws HekafsError HEKAFS_BUSY when the tree changes all the time; HEKAFS_NO_SPACE, HEKAFS_REFUSED, HEKAFS_USAGE, HEKAFS_PROGRAM_…
  */
-export const takeBackup = async (options: TakeOptions): Promise<Taken> => {
+export const takeBackup = async (options: TakeOptions): Promise<BackupResult> => {
 	const {file, root, waitMs, anyMoment, signal} = options;
 	const compression = checkTarget(root, file);
 	const part = `${file}.${process.pid}.part`;

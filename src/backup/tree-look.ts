@@ -12,10 +12,10 @@ export const HIDDEN = '.hekafs';
 /** After this many entries, signals and progress get their turn. */
 const AT_A_TIME = 100;
 
-export type Kind = 'directory' | 'file' | 'symlink' | 'other';
+export type FileKind = 'directory' | 'file' | 'symlink' | 'other';
 
-export interface Entry {
-	readonly kind: Kind;
+export interface ScannedFile {
+	readonly kind: FileKind;
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
@@ -27,19 +27,19 @@ export interface Entry {
 }
 
 /** Entries by their path from the root, whose own path is empty; each directory comes before its content. */
-export type Look = ReadonlyMap<string, Entry>;
+export type TreeScan = ReadonlyMap<string, ScannedFile>;
 
 export const fullPath = (root: string, path: string): Buffer =>
 	Buffer.concat([Buffer.from(root), Buffer.from(path === '' ? '' : `/${path}`, 'latin1')]);
 
-const KINDS = new Map<number, Kind>([
+const KINDS = new Map<number, FileKind>([
 	[TYPE.directory, 'directory'],
 	[TYPE.regular, 'file'],
 	[TYPE.symlink, 'symlink'],
 ]);
 
 /** @param statxNow a `struct statx` */
-export const entryOf = (statxNow: Buffer): Entry => {
+export const entryOf = (statxNow: Buffer): ScannedFile => {
 	const stamp = keepAttributes(statxNow);
 	return {
 		kind: KINDS.get(typeOf(stamp)) ?? 'other',
@@ -66,8 +66,8 @@ const isGone = (error: unknown): boolean =>
  * second look differs.
  * @throws HekafsError HEKAFS_REFUSED when something can't be read; the signal's reason
  */
-export const lookAt = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<Look> => {
-	const found = new Map<string, Entry>();
+export const lookAt = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
+	const found = new Map<string, ScannedFile>();
 	const now = Buffer.alloc(STATX_SIZE);
 	const visit = async (path: string): Promise<void> => {
 		if (found.size % AT_A_TIME === 0) await turn();
@@ -94,7 +94,7 @@ export const lookAt = async (root: string, {signal}: {readonly signal: AbortSign
 };
 
 /** The paths that differ. Pure. */
-export const differing = (a: Look, b: Look): readonly string[] =>
+export const differing = (a: TreeScan, b: TreeScan): readonly string[] =>
 	[...new Set([...a.keys(), ...b.keys()])].filter(path => {
 		const [one, other] = [a.get(path), b.get(path)];
 		return one === undefined || other === undefined || !sameStamp(one.stamp, other.stamp);

@@ -4,7 +4,7 @@ import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {pathText} from '../journal/log.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {takeBackup, type Taken} from '../backup/take.ts';
+import {takeBackup, type BackupResult} from '../backup/take.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type AddCommand, type CommandContext} from './context.ts';
 import {progressOn} from './terminal.ts';
@@ -31,7 +31,7 @@ const sourceOf = ({copy, mountpoint: root}: StatusReport): Source & {readonly ro
 const list = (paths: readonly string[]): string =>
 	`${paths.slice(0, 5).map(latin1Text).join(', ')}${paths.length > 5 ? ` and ${paths.length - 5} more` : ''}`;
 
-const warnings = (taken: Taken, {copyOf}: Source): readonly string[] => [
+const warnings = (taken: BackupResult, {copyOf}: Source): readonly string[] => [
 	...(copyOf === null
 		? []
 		: [`it is of this node's copy of ${copyOf}: the filesystem itself can't be read now`]),
@@ -48,7 +48,7 @@ export const backUp = async (
 	context: CommandContext,
 	options: {readonly file: string; readonly waitMs: number; readonly anyMoment: boolean},
 ): Promise<{
-	readonly taken: Taken;
+	readonly taken: BackupResult;
 	readonly warnings: readonly string[];
 	readonly source: Source['source'];
 }> => {

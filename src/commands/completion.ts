@@ -15,7 +15,7 @@ type Shell = 'bash' | 'zsh';
 /** Values that are files; other values have nothing to offer. */
 const FILE_VALUES = new Set(['dir', 'path', 'file']);
 
-interface Place {
+interface CompletionPoint {
 	/** `retire`; `history show`; empty: no command yet. */
 	readonly words: string;
 	readonly offers: readonly string[];
@@ -25,7 +25,7 @@ interface Place {
 
 const optionNames = (options: readonly OptionModel[]): string[] => options.map(({long}) => long);
 
-const placesBelow = (model: CommandModel, words: string): Place[] => {
+const placesBelow = (model: CommandModel, words: string): CompletionPoint[] => {
 	const names = model.arguments.flatMap(argument => argument.name.split('|'));
 	return [
 		{
@@ -59,11 +59,16 @@ const valueOptions = (model: CommandModel): readonly [files: string[], others: s
 const either = (words: readonly string[]): string =>
 	words.length === 0 ? "''" : words.map(word => `'${word}'`).join(' | ');
 
-const placeCases = (places: readonly Place[], fits: (place: Place) => string): string =>
+const placeCases = (places: readonly CompletionPoint[], fits: (place: CompletionPoint) => string): string =>
 	places.map(place => `\t'${place.words}') ${fits(place)} ;;`).join('\n');
 
 /** Code that walks over the words before the cursor; the two shells differ only in the number of the first word. */
-const walk = (model: CommandModel, places: readonly Place[], words: string, last: string): string => {
+const walk = (
+	model: CommandModel,
+	places: readonly CompletionPoint[],
+	words: string,
+	last: string,
+): string => {
 	const [files, others] = valueOptions(model);
 	const known = places.map(place => place.words).filter(text => text !== '');
 	return `	for ((i = first; i < ${last}; i++)); do

@@ -8,10 +8,10 @@ import {type StatusReport} from '../membership/report.ts';
 /** Shorter texts count as names: `a` or `10` could begin many UUIDs. */
 const MIN_PREFIX = 4;
 
-type Known = Pick<StatusReport, 'node' | 'servers' | 'set' | 'members'>;
+type KnownNodes = Pick<StatusReport, 'node' | 'servers' | 'set' | 'members'>;
 
 /** Every node that the report names, with all names and addresses known for it. */
-const nodesOf = (report: Known): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
+const nodesOf = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
 	const nodes = new Map<NodeUuid, Set<string>>();
 	const add = (uuid: NodeUuid, ...names: readonly string[]): void => {
 		const known = nodes.get(uuid) ?? new Set();
@@ -25,7 +25,7 @@ const nodesOf = (report: Known): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
 };
 
 /** Every word by which `resolveNode` knows a node: UUIDs first, then names and addresses, each once. */
-export const nodeNames = (report: Known): readonly string[] => {
+export const nodeNames = (report: KnownNodes): readonly string[] => {
 	const nodes = nodesOf(report);
 	return [...new Set([...nodes.keys(), ...[...nodes.values()].flatMap(names => [...names].sort())])];
 };
@@ -40,7 +40,7 @@ const listed = (nodes: ReadonlyMap<NodeUuid, ReadonlySet<string>>, uuids: Iterab
  * @param text what the person typed
  * @throws HekafsError HEKAFS_USAGE when no node or several match; the message or remedy lists them
  */
-export const resolveNode = (text: string, report: Known): NodeUuid => {
+export const resolveNode = (text: string, report: KnownNodes): NodeUuid => {
 	const nodes = nodesOf(report);
 	const wanted = text.toLowerCase();
 	const matching = (test: (uuid: NodeUuid, names: ReadonlySet<string>) => boolean): NodeUuid[] =>
@@ -63,7 +63,7 @@ export const resolveNode = (text: string, report: Known): NodeUuid => {
 };
 
 /** As `resolveNode`, but also finds a node by an IP address to which its name resolves. */
-export const findNode = async (text: string, report: Known): Promise<NodeUuid> => {
+export const findNode = async (text: string, report: KnownNodes): Promise<NodeUuid> => {
 	if (isIP(text) === 0 || nodeNames(report).includes(text)) return resolveNode(text, report);
 	const names = [
 		...report.members.flatMap(({addresses}) => addresses),

@@ -10,14 +10,14 @@ import {renderRows, type Cell} from '../text-table.ts';
 const heading = (paint: Paint, titles: readonly string[]): Cell[] =>
 	titles.map(text => ({text, paint: t => paint('bold', t)}));
 
-type Hook = PluginsReport['hooks'][number];
+type ReportedHook = PluginsReport['hooks'][number];
 
-const stateOf = ({state}: Hook, paint: Paint): Cell =>
+const stateOf = ({state}: ReportedHook, paint: Paint): Cell =>
 	state === 'failing' || state === 'retrying'
 		? {text: state, paint: t => paint('red', t)}
 		: {text: state, paint: t => paint('green', t)};
 
-const hookRows = (hooks: readonly Hook[], paint: Paint): readonly string[] => {
+const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string[] => {
 	if (hooks.length === 0) return [];
 	const rows = hooks.map((hook): Cell[] => {
 		const {name, patterns, succeeded, failed, last} = hook;

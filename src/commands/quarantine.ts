@@ -7,7 +7,7 @@ import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {decodeJson} from '../membership/decode.ts';
-import {Place} from '../backing/beneath.ts';
+import {ResolvedPath} from '../backing/beneath.ts';
 import {isCode} from '../backing/files.ts';
 import {listArchive, unpackArchive} from '../backup/archive.ts';
 import {adjustDirectory, inoAt} from '../backup/restore.ts';
@@ -112,7 +112,7 @@ type RequireKept = (file: Buffer) => Promise<unknown>;
  * @throws HekafsError HEKAFS_REFUSED when something would be replaced that must not be
  */
 const checkTarget = async (
-	target: Place,
+	target: ResolvedPath,
 	shown: string,
 	item: QuarantineItem,
 	replace: (() => Promise<unknown>) | undefined,
@@ -130,9 +130,9 @@ const checkTarget = async (
 };
 
 /** @throws HekafsError HEKAFS_REFUSED when the target's directory is missing */
-const openTarget = (root: string, target: Buffer, shown: string): Place => {
+const openTarget = (root: string, target: Buffer, shown: string): ResolvedPath => {
 	try {
-		return new Place(root, target);
+		return new ResolvedPath(root, target);
 	} catch (error) {
 		throw new HekafsError('HEKAFS_REFUSED', `there is no directory for ${shown}`, {
 			cause: error,

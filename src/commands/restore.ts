@@ -17,10 +17,10 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
-import {Place} from '../backing/beneath.ts';
+import {ResolvedPath} from '../backing/beneath.ts';
 import {isCode} from '../backing/files.ts';
 import {compressionOf} from '../backup/archive.ts';
-import {type Change} from '../backup/restore-plan.ts';
+import {type RestoreAction} from '../backup/restore-plan.ts';
 import {inoAt, requireSame, Unpacked} from '../backup/restore.ts';
 import {EXIT, type ExitCode, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
@@ -86,10 +86,10 @@ const notWritten = (file: string, cause: unknown): HekafsError =>
 				: 'Are writes admitted? Look with: hfs_config status',
 	});
 
-const placeOf = (root: string, file: string): Place =>
-	new Place(root, Buffer.from(path.relative(root, file)));
+const placeOf = (root: string, file: string): ResolvedPath =>
+	new ResolvedPath(root, Buffer.from(path.relative(root, file)));
 
-interface Attributes {
+interface Permissions {
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
@@ -99,7 +99,7 @@ interface Attributes {
 const openAndGive = (
 	full: Buffer,
 	flags: number,
-	{mode, uid, gid}: Attributes,
+	{mode, uid, gid}: Permissions,
 	use: (fd: number) => void = () => undefined,
 ): void => {
 	const fd = openSync(full, flags | constants.O_NOFOLLOW, 0o600);
@@ -117,7 +117,7 @@ const openAndGive = (
  * followed.
  * @throws HekafsError HEKAFS_REFUSED
  */
-const writeAt = <T>(root: string, file: string, use: (place: Place) => T): T => {
+const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T): T => {
 	try {
 		using place = placeOf(root, file);
 		return use(place);
@@ -194,7 +194,7 @@ export const exitOfRestore = (...left: ReadonlyArray<readonly unknown[]>): ExitC
 export const putVersion = (
 	root: string,
 	file: string,
-	version: Attributes,
+	version: Permissions,
 	{content, isNew}: {readonly content: Buffer; readonly isNew: boolean},
 ): boolean =>
 	writeAt(root, file, place => {
@@ -230,7 +230,7 @@ interface Absent {
 const NOT_KEPT = new Set<HekafsErrorCode>(['HEKAFS_REFUSED', 'HEKAFS_STATE_INVALID']);
 
 /** A file that can't be restored. */
-interface Left {
+interface SkippedFile {
 	readonly path: string;
 	readonly why: string;
 }
@@ -243,9 +243,9 @@ interface Left {
 export const absentAmong = (
 	versions: readonly Version[],
 	{root, top}: {readonly root: string; readonly top: string},
-): {readonly absent: readonly Absent[]; readonly left: readonly Left[]} => {
+): {readonly absent: readonly Absent[]; readonly left: readonly SkippedFile[]} => {
 	const absent: Absent[] = [];
-	const left: Left[] = [];
+	const left: SkippedFile[] = [];
 	for (const version of versions) {
 		// hekafsd 0.2.0, which may run still, sends the path alone.
 		const own =
@@ -344,7 +344,7 @@ const restoreRemoved = async (
 	return exitOfRestore(closed, left);
 };
 
-interface RestoreOptions {
+interface RestoreFlags {
 	readonly dryRun?: boolean;
 	readonly yes?: boolean;
 	readonly delete?: boolean;
@@ -354,7 +354,7 @@ interface RestoreOptions {
 const restoreVersion = async (
 	context: CommandContext,
 	what: string,
-	{dryRun = false}: RestoreOptions,
+	{dryRun = false}: RestoreFlags,
 ): Promise<ExitCode> => {
 	const {mountpoint: root} = (await fetchStatusAtRest(context)).report;
 	const {content, file, version} = await fetchVersion(context, what);
@@ -386,14 +386,15 @@ const restoreVersion = async (
 	return tell(closed);
 };
 
-const changeText = ({what, path: name, kind, linkOf}: Change): string => {
+const changeText = ({what, path: name, kind, linkOf}: RestoreAction): string => {
 	const shown = name === '' ? '.' : latin1Text(name);
 	if (linkOf !== undefined) return `${what.padEnd(7)} ${shown}, as a hard link to ${latin1Text(linkOf)}\n`;
 	return `${what.padEnd(7)} ${shown}${kind === 'directory' ? '/' : ''}\n`;
 };
 
-const countsOf = (changes: readonly Change[]): Readonly<Record<Change['what'], number>> => {
-	const count = (what: Change['what']): number => changes.filter(change => change.what === what).length;
+const countsOf = (changes: readonly RestoreAction[]): Readonly<Record<RestoreAction['what'], number>> => {
+	const count = (what: RestoreAction['what']): number =>
+		changes.filter(change => change.what === what).length;
 	return {make: count('make'), replace: count('replace'), adjust: count('adjust'), remove: count('remove')};
 };
 
@@ -465,7 +466,7 @@ const carryOut = async (
 	context: CommandContext,
 	unpacked: Unpacked,
 	file: string,
-	options: RestoreOptions,
+	options: RestoreFlags,
 ): Promise<CarriedOut> => {
 	const {changes} = unpacked.plan;
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
@@ -499,7 +500,7 @@ const carryOut = async (
 const restoreArchive = async (
 	context: CommandContext,
 	given: string,
-	options: RestoreOptions,
+	options: RestoreFlags,
 ): Promise<ExitCode> => {
 	const file = parsePath(given);
 	const progress = progressOn(context.terminal);
@@ -565,7 +566,7 @@ Examples: take a change of one file back; bring a removed directory back; see wh
   hfs_config restore /root/before.tar.zst --delete`,
 		)
 		.action(
-			context.ends(async (given: string, options: RestoreOptions) => {
+			context.ends(async (given: string, options: RestoreFlags) => {
 				if (compressionOf(given) !== undefined) return restoreArchive(context, given, options);
 				const flag = (['delete', 'keep'] as const).find(name => options[name] !== undefined);
 				if (flag !== undefined)

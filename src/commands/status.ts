@@ -148,14 +148,14 @@ export const statusText = (report: StatusReport, paint: Paint, width: number): s
 
 const CLEAR_SCREEN = '\u001B[H\u001B[2J\u001B[3J';
 
-interface Seen {
+interface ShownStatus {
 	readonly report: StatusReport;
 	/** What is shown of it. */
 	readonly shown: string;
 }
 
 /** The parts whose change is shown. The times of the report and of the copy's last look change always. */
-const essence = ({report: {copy, ...report}}: Seen): string =>
+const essence = ({report: {copy, ...report}}: ShownStatus): string =>
 	JSON.stringify({
 		...report,
 		time: '',
@@ -169,7 +169,7 @@ const essence = ({report: {copy, ...report}}: Seen): string =>
  */
 const watch = async (
 	context: CommandContext,
-	look: () => Promise<Seen>,
+	look: () => Promise<ShownStatus>,
 	intervalMs: number,
 ): Promise<StatusReport | undefined> => {
 	const {signal, terminal} = context;
@@ -254,7 +254,7 @@ export const addStatus: AddCommand = (program, context) => {
 		)
 		.action(
 			context.ends(async (options: {watch?: number | true}) => {
-				const look = async (): Promise<Seen> => {
+				const look = async (): Promise<ShownStatus> => {
 					const {report, text} = await fetchStatus(context);
 					return {report, shown: shown(context, report, text, options.watch !== undefined)};
 				};

@@ -51,7 +51,7 @@ export const painter =
 	(colour, text) =>
 		colours ? `\u001B[${CODES[colour]}m${text}\u001B[0m` : text;
 
-interface Progress {
+interface ProgressBar {
 	step(text: string, done: number | undefined, total: number | undefined): void;
 	/** Removes an unfinished line, so that what follows begins at its own. */
 	clear(): void;
@@ -97,7 +97,7 @@ export const countText = (
 const BAR_WIDTH = 24;
 
 /** The bar is drawn by cli-progress; its line is removed before anything else is written. */
-const barOn = (terminal: Terminal): Progress => {
+const barOn = (terminal: Terminal): ProgressBar => {
 	const meter = new RateMeter();
 	let bar: SingleBar | undefined;
 	const clear = (): void => {
@@ -138,7 +138,7 @@ const barOn = (terminal: Terminal): Progress => {
 };
 
 /** One line for each step, and for each change of its figures. */
-const linesOn = (terminal: Terminal): Progress => {
+const linesOn = (terminal: Terminal): ProgressBar => {
 	const meter = new RateMeter();
 	let last = '';
 	return {
@@ -155,5 +155,5 @@ const linesOn = (terminal: Terminal): Progress => {
 };
 
 /** How far an operation is, on standard error: a bar on a terminal, else one line per step. */
-export const progressOn = (terminal: Terminal): Progress =>
+export const progressOn = (terminal: Terminal): ProgressBar =>
 	terminal.errIsTerminal ? barOn(terminal) : linesOn(terminal);

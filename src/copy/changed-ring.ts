@@ -15,7 +15,7 @@ const PARENT = 16;
 const NAME = 24;
 const NAME_MAX = ENTRY_BYTES - NAME;
 
-export interface Changed {
+export interface ChangedFile {
 	/** The file that was changed; 0n: the name was. */
 	readonly file: bigint;
 	/** The directory of the name, or of the name under which the file was last seen. 0n: the name is a path from the root. */
@@ -86,10 +86,10 @@ export class ChangedRing {
 	 * Follower: the entries from a place on, up to the first one that is still being written.
 	 * @returns the changes and the next place; undefined when entries were overwritten before they were read
 	 */
-	takeFrom(from: number): {readonly changes: readonly Changed[]; readonly next: number} | undefined {
+	takeFrom(from: number): {readonly changes: readonly ChangedFile[]; readonly next: number} | undefined {
 		const count = (this.head - from) | 0;
 		if (count > ENTRIES) return undefined;
-		const changes: Changed[] = [];
+		const changes: ChangedFile[] = [];
 		for (let i = 0; i < count; i++) {
 			const place = (from + i) | 0;
 			const at = this.#at(place);

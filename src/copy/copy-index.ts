@@ -51,7 +51,7 @@ export const NODE_BYTES = STATX_BYTES + 48;
 export const NAME = {node: 0, blob: 4, length: 8} as const;
 export const NAME_BYTES = 12;
 
-interface Sections {
+interface IndexLayout {
 	readonly slots: number;
 	readonly nodes: number;
 	readonly names: number;
@@ -59,7 +59,7 @@ interface Sections {
 }
 
 /** Where the sections begin. */
-export const sectionsOf = (nodes: number, slots: number, names: number): Sections => {
+export const sectionsOf = (nodes: number, slots: number, names: number): IndexLayout => {
 	const atNodes = HEADER_BYTES + slots * 4;
 	const atNames = atNodes + nodes * NODE_BYTES;
 	return {slots: HEADER_BYTES, nodes: atNodes, names: atNames, blobs: atNames + names * NAME_BYTES};
@@ -85,7 +85,7 @@ export interface IndexFacts {
 }
 
 /** A file of the copy: where its record begins. */
-export type Place = number;
+export type RecordOffset = number;
 
 const NO_BYTES = Buffer.alloc(0);
 
@@ -95,7 +95,7 @@ export class CopyIndex {
 	readonly #header: Buffer;
 	/** Read at the first search: searches go all over it, and would push each page out that is kept. */
 	#table: Buffer | undefined;
-	readonly #at: Sections;
+	readonly #at: IndexLayout;
 	readonly #nodes: number;
 	readonly #slots: number;
 
@@ -158,24 +158,24 @@ export class CopyIndex {
 	}
 
 	/** Files are numbered from 0 to below `files`. */
-	placeOf(number: number): Place {
+	placeOf(number: number): RecordOffset {
 		return this.#at.nodes + number * NODE_BYTES;
 	}
-	numberOf(place: Place): number {
+	numberOf(place: RecordOffset): number {
 		return (place - this.#at.nodes) / NODE_BYTES;
 	}
-	inoAt(place: Place): bigint {
+	inoAt(place: RecordOffset): bigint {
 		return this.#file.u64(place + STATX.ino);
 	}
 
-	root(): Place {
+	root(): RecordOffset {
 		const found = this.find(this.#header.readBigUInt64LE(HEADER.root));
 		if (found === undefined) throw new Error('BUG: an index without its root');
 		return found;
 	}
 
 	/** @param ino as the backing has it, unsigned */
-	find(ino: bigint): Place | undefined {
+	find(ino: bigint): RecordOffset | undefined {
 		const signed = BigInt.asIntN(64, ino);
 		const low = Number(BigInt.asIntN(32, signed));
 		const high = Number(signed >> 32n);
@@ -191,12 +191,12 @@ export class CopyIndex {
 	}
 
 	/** Puts the attributes into the front of `into` and zeros behind. */
-	attributes(place: Place, into: Buffer): void {
+	attributes(place: RecordOffset, into: Buffer): void {
 		this.#file.copy(place, STATX_BYTES, into, 0);
 		into.fill(0, STATX_BYTES);
 	}
 
-	content(place: Place): Content {
+	content(place: RecordOffset): Content {
 		return {
 			offset: this.#file.f64(place + NODE.contentOffset),
 			length: this.#file.f64(place + NODE.contentLength),
@@ -204,20 +204,20 @@ export class CopyIndex {
 		};
 	}
 
-	target(place: Place): Buffer {
+	target(place: RecordOffset): Buffer {
 		return this.#blob(place + NODE.target, place + NODE.targetBytes);
 	}
 
 	/** Copies the file's record, as it stands in the index, to that offset of `into`. */
-	copyRecord(place: Place, into: Buffer, at: number): void {
+	copyRecord(place: RecordOffset, into: Buffer, at: number): void {
 		this.#file.copy(place, NODE_BYTES, into, at);
 	}
 
-	packedXattrs(place: Place): Buffer {
+	packedXattrs(place: RecordOffset): Buffer {
 		return this.#blob(place + NODE.xattrs, place + NODE.xattrsBytes);
 	}
 
-	xattrs(place: Place): readonly Xattr[] {
+	xattrs(place: RecordOffset): readonly Xattr[] {
 		const blob = this.packedXattrs(place);
 		const found: Xattr[] = [];
 		for (let at = 0; at < blob.length;) {
@@ -229,12 +229,12 @@ export class CopyIndex {
 		return found;
 	}
 
-	nameCount(place: Place): number {
+	nameCount(place: RecordOffset): number {
 		return this.#file.u32(place + NODE.nameCount);
 	}
 
 	/** @param position from 0 to below `nameCount` */
-	nameAt(place: Place, position: number): {readonly name: Buffer; readonly place: Place} {
+	nameAt(place: RecordOffset, position: number): {readonly name: Buffer; readonly place: RecordOffset} {
 		const entry = this.#entry(place, position);
 		return {
 			name: this.#blob(entry + NAME.blob, entry + NAME.length),
@@ -243,11 +243,11 @@ export class CopyIndex {
 	}
 
 	/** As `nameAt`, without the name. */
-	childAt(place: Place, position: number): Place {
+	childAt(place: RecordOffset, position: number): RecordOffset {
 		return this.placeOf(this.#file.u32(this.#entry(place, position) + NAME.node));
 	}
 
-	#entry(place: Place, position: number): number {
+	#entry(place: RecordOffset, position: number): number {
 		return this.#at.names + (this.#file.u32(place + NODE.firstName) + position) * NAME_BYTES;
 	}
 
@@ -256,7 +256,7 @@ export class CopyIndex {
 		return this.#file.length - this.#at.blobs;
 	}
 
-	lookup(directory: Place, name: Buffer): Place | undefined {
+	lookup(directory: RecordOffset, name: Buffer): RecordOffset | undefined {
 		let low = 0;
 		for (let high = this.nameCount(directory); low < high;) {
 			const middle = (low + high) >>> 1;
@@ -270,7 +270,7 @@ export class CopyIndex {
 	}
 
 	/** One file, unpacked. */
-	unpack(place: Place): CopyNode {
+	unpack(place: RecordOffset): CopyNode {
 		const statx = this.#file.bytes(place, STATX_BYTES);
 		const type = typeOf(statx);
 		const children = type === TYPE.directory ? new Map<string, bigint>() : undefined;

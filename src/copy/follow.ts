@@ -2,7 +2,7 @@
  * Follows one generation of the mount in a thread of its own: takes over reported changes, looks at the whole tree now and then, and
  * publishes the copy.
  */
-import {type Changed, type ChangedRing} from './changed-ring.ts';
+import {type ChangedFile, type ChangedRing} from './changed-ring.ts';
 import {DamagedFile} from './checked-file.ts';
 import {type CopyIndex} from './copy-index.ts';
 import {freeBuffers} from './garbage.ts';
@@ -35,7 +35,7 @@ const RETRY_MS = 1000;
 const RETRY_TOLD_MS = 250;
 
 /** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
-export class Pace {
+export class ScanPace {
 	readonly #lookEveryMs: number;
 	/** The last passes over the whole tree, the newest last. */
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
@@ -116,7 +116,7 @@ export class Pace {
 	}
 }
 
-interface Taken {
+interface DrainedChanges {
 	/** Whether a reported place is missing in the tree, or a file was not found: then the whole tree has to be looked at. */
 	readonly unknown: boolean;
 	/** Changed files that were found under none of their known names. */
@@ -131,9 +131,9 @@ interface Taken {
 const takeOver = (
 	scan: Scan,
 	tree: CopyTree,
-	changed: readonly Changed[],
+	changed: readonly ChangedFile[],
 	nameless: ReadonlySet<bigint>,
-): Taken => {
+): DrainedChanges => {
 	/** What was found at each path. */
 	const found = new Map<string, bigint | 'nothing' | 'unknown place'>();
 	/** Paths at which this node has made or removed a name. If a file is gone from there, its new name was reported, too. */
@@ -175,7 +175,7 @@ const takeOver = (
 };
 
 /** Each change once, names before files, so that a file is known when it is reported by its number. */
-const distinct = (changed: readonly Changed[]): readonly Changed[] => {
+const distinct = (changed: readonly ChangedFile[]): readonly ChangedFile[] => {
 	const byKey = new Map(
 		changed.map(each => [`${each.file}/${each.parent}/${each.name.toString('latin1')}`, each]),
 	);
@@ -207,7 +207,7 @@ export class Follow {
 	#compared: CopyIndex | undefined;
 	#problem: string | undefined;
 	#unreadable = 0;
-	readonly #pace: Pace;
+	readonly #pace: ScanPace;
 	/** Changed files that were not found, and those of them that the last look at the whole tree has not found either. */
 	#sought: bigint[] = [];
 	#nameless: ReadonlySet<bigint> = new Set();
@@ -233,7 +233,7 @@ export class Follow {
 		this.#ring = ring;
 		this.#turn = turn;
 		this.#report = report;
-		this.#pace = new Pace(data.lookEveryMs);
+		this.#pace = new ScanPace(data.lookEveryMs);
 	}
 
 	/** Runs until another follower takes over. */
@@ -483,7 +483,7 @@ export class Follow {
 		return done;
 	}
 
-	#takeInto(tree: CopyTree, changed: readonly Changed[]): 'partly' | 'unread' | 'unknown place' {
+	#takeInto(tree: CopyTree, changed: readonly ChangedFile[]): 'partly' | 'unread' | 'unknown place' {
 		return this.#withScan(scan => {
 			const {unknown, sought} = takeOver(scan, tree, changed, this.#nameless);
 			this.#sought.push(...sought);

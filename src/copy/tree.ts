@@ -2,7 +2,7 @@
  * The tree that a follower works on: the newest index, and the files that differ from it. Only those are unpacked, so a file that does not
  * change costs the bytes of its record and no objects. Pure.
  */
-import {type CopyIndex, type Place} from './copy-index.ts';
+import {type CopyIndex, type RecordOffset} from './copy-index.ts';
 import {type CopyNode} from './node.ts';
 
 export interface CopyTree {
@@ -86,7 +86,7 @@ export class Reachable {
 	}
 
 	/** @returns the file unpacked, or its place in the base */
-	file(number: number): CopyNode | Place {
+	file(number: number): CopyNode | RecordOffset {
 		const id = this.#ids[number]!;
 		return this.#unpacked.get(id) ?? this.tree.base!.placeOf(id);
 	}
@@ -98,7 +98,7 @@ export class Reachable {
 	}
 
 	/** The number of what has that place in the base. */
-	numberAt(place: Place): number {
+	numberAt(place: RecordOffset): number {
 		return this.#numbers[this.tree.base!.numberOf(place)]! - 1;
 	}
 
@@ -108,7 +108,7 @@ export class Reachable {
 		return place === undefined ? this.#idByIno.get(ino) : base!.numberOf(place);
 	}
 
-	#visit(file: CopyNode | Place): void {
+	#visit(file: CopyNode | RecordOffset): void {
 		const base = this.tree.base!;
 		if (typeof file === 'number') {
 			const names = base.nameCount(file);

@@ -13,7 +13,7 @@ import {
 	NAME_BYTES,
 	NODE,
 	NODE_BYTES,
-	type Place,
+	type RecordOffset,
 	sectionsOf,
 	slotOf,
 	VERSION,
@@ -141,7 +141,7 @@ class IndexWriter {
 		this.#head.writeUInt32LE(number + 1, this.#at.slots + slot * 4);
 	}
 
-	#addPacked(record: number, place: Place): void {
+	#addPacked(record: number, place: RecordOffset): void {
 		const base = this.#files.tree.base!;
 		const bytes = this.#records;
 		base.copyRecord(place, bytes, record);

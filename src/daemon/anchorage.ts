@@ -41,7 +41,7 @@ const LOCK_LIMIT_MS = 20_000;
 const POLL_MS = 5;
 
 /** `anchor.json`. Later versions must keep `hekafsd`, `anchor` and `places.session.connection`: by them any version ends the mount. */
-interface Note {
+interface AnchorNote {
 	/** What `--check-config` would have printed. */
 	readonly settings: string;
 	/** Digest of the program that has laid out the memory. */
@@ -64,10 +64,10 @@ interface Note {
 const noteIn = (run: string): string => path.join(run, 'anchor.json');
 
 /** @returns undefined when there is no anchor */
-const readNote = (file: string): Note | undefined => {
-	let note: Note;
+const readNote = (file: string): AnchorNote | undefined => {
+	let note: AnchorNote;
 	try {
-		note = JSON.parse(readFileSync(file, 'utf8')) as Note;
+		note = JSON.parse(readFileSync(file, 'utf8')) as AnchorNote;
 	} catch {
 		return undefined;
 	}
@@ -76,7 +76,7 @@ const readNote = (file: string): Note | undefined => {
 	return isAnchor && isRunning(note.anchor) ? note : undefined;
 };
 
-const processesOf = ({hekafsd, anchor, guard}: Note): readonly ProcessIdentity[] =>
+const processesOf = ({hekafsd, anchor, guard}: AnchorNote): readonly ProcessIdentity[] =>
 	hekafsd.pid === process.pid && guard !== undefined ? [anchor, guard] : [anchor];
 
 /**
@@ -96,7 +96,7 @@ const takeLock = async (note: number): Promise<boolean> => {
 const digest = (): string => createHash('sha256').update(readFileSync(OVERLAY_PROGRAM)).digest('hex');
 
 /** @returns why it can't be taken over, in words */
-const readKilled = ({program, places, generation}: Note, remains: Remains): Left | string => {
+const readKilled = ({program, places, generation}: AnchorNote, remains: Remains): Left | string => {
 	if (program !== digest()) return OTHER_VERSION;
 	const killed = overlayOfKilled(remains, places);
 	if (typeof killed === 'string') return killed;
@@ -112,7 +112,7 @@ const readKilled = ({program, places, generation}: Note, remains: Remains): Left
 };
 
 /** Takes tables, descriptors and the locks of the directories from the anchor. @returns why that is not possible, in words */
-const takeFrom = (note: Note, settings: string): Left | string => {
+const takeFrom = (note: AnchorNote, settings: string): Left | string => {
 	const {format, left: noted} = note;
 	if (noted !== undefined && format !== FORMAT) return OTHER_VERSION;
 	const difference = differenceOf(note.settings, settings);
@@ -151,12 +151,12 @@ interface AnchorageOptions {
 export class Anchorage {
 	readonly #o: AnchorageOptions;
 	/** Names the anchor of this hekafsd. */
-	#note: Note | undefined;
+	#note: AnchorNote | undefined;
 	/** What is left of the hekafsd before: its anchor, and after a reload its guard. */
 	#former: readonly ProcessIdentity[] = [];
 	/** A descriptor whose flock holds off other hekafsds that would take over, too. */
 	#lock: number | undefined;
-	/** As in `Note`. */
+	/** As in `AnchorNote`. */
 	#attempts = 0;
 	#settling: NodeJS.Timeout | undefined;
 
@@ -206,7 +206,7 @@ export class Anchorage {
 	}
 
 	/** @param file a descriptor of the note. @returns undefined when the mount is to be given up; the log says why */
-	#attempt(note: Note, file: number): Left | undefined {
+	#attempt(note: AnchorNote, file: number): Left | undefined {
 		let left: Left | string = `${note.attempts} have tried, and died soon`;
 		this.#attempts = note.attempts + 1;
 		try {
@@ -234,7 +234,7 @@ export class Anchorage {
 
 	/**
 	 * From now on the next hekafsd can take over if this one is killed. To be called before requests are served that another one has left.
-	 * @param generation as in `Note`
+	 * @param generation as in `AnchorNote`
 	 * @returns settles when nothing of the former one is left, such as its sockets
 	 */
 	async begin(places: OverlayPlaces, generation: number): Promise<void> {
@@ -294,7 +294,7 @@ export class Anchorage {
 	}
 
 	/** @returns false when that is not possible; then there is no anchor any more, since nobody could find it */
-	#write(changes: Partial<Note>): boolean {
+	#write(changes: Partial<AnchorNote>): boolean {
 		if (this.#note === undefined) return false;
 		try {
 			replaceFile(noteIn(this.#o.run), JSON.stringify({...this.#note, ...changes}));

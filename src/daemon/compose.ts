@@ -186,7 +186,7 @@ const glusterOf = (
 	});
 
 /** What exists before the parts do. */
-interface Given {
+interface Prerequisites {
 	readonly stateStore: NodeStateStore;
 	readonly slot: OverlaySlot;
 	readonly renewal: Renewing;
@@ -197,7 +197,7 @@ interface Given {
 const build = (
 	config: DaemonConfig,
 	self: NodeUuid,
-	{stateStore, slot, renewal, lockCheck}: Given,
+	{stateStore, slot, renewal, lockCheck}: Prerequisites,
 ): Parts => {
 	const backend = config.backend.kind;
 	const discovery: DiscoveryLoop = new DiscoveryLoop({

@@ -21,10 +21,10 @@ const UUID_ARGUMENTS = ['--mode=script', 'system::', 'uuid', 'get'];
 const UUID_LIMIT_MS = 5000;
 const LOOKING = {everyMs: 3000};
 
-type Places = Pick<DaemonConfig, 'backend' | 'glusterdDir'>;
+type IdentitySources = Pick<DaemonConfig, 'backend' | 'glusterdDir'>;
 
 /** @returns undefined while glusterd does not run and has never been asked for it. @throws as `readNodeUuid` */
-const uuidOfGlusterd = async ({backend, glusterdDir}: Places): Promise<NodeUuid | undefined> => {
+const uuidOfGlusterd = async ({backend, glusterdDir}: IdentitySources): Promise<NodeUuid | undefined> => {
 	const known = readNodeUuid(glusterdDir);
 	if (known !== undefined || backend.kind !== 'gluster') return parseNodeUuid(known ?? '');
 	// The answer is not read: it might come from another glusterd than ours.
@@ -65,7 +65,7 @@ export class IdentityWatch {
 	readonly changed: Promise<'renamed'>;
 	readonly #end: () => void;
 
-	constructor(config: Places, self: NodeUuid, state: () => NodeState | undefined) {
+	constructor(config: IdentitySources, self: NodeUuid, state: () => NodeState | undefined) {
 		let tell: (why: 'renamed') => void;
 		this.changed = new Promise(resolve => (tell = resolve));
 		const look = async (): Promise<void> => {

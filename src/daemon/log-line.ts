@@ -5,7 +5,7 @@ import {fstatSync} from 'node:fs';
 const STDERR = 2;
 
 /** Of a stream that is written to. */
-interface Identity {
+interface StreamIdentity {
 	readonly dev: number;
 	readonly ino: number;
 }
@@ -14,7 +14,7 @@ interface Identity {
  * Whether a stream goes to systemd's journal, which adds time and name itself.
  * @param stream from JOURNAL_STREAM, "device:inode" (systemd.exec(5)); a child may have inherited it and write elsewhere
  */
-export const isJournal = (stream: string | undefined, {dev, ino}: Identity): boolean =>
+export const isJournal = (stream: string | undefined, {dev, ino}: StreamIdentity): boolean =>
 	stream === `${dev}:${ino}`;
 
 /** @returns a function that writes decisions to standard error, whatever DEBUG says: admins look for them */

@@ -37,7 +37,7 @@ export const differenceOf = (before: string, after: string): string | undefined 
 };
 
 /** `format` and `descriptors` never change their form. */
-interface Note {
+interface HandoverNote {
 	readonly format: number;
 	readonly descriptors: readonly number[];
 	readonly left: Left;
@@ -49,7 +49,7 @@ interface Note {
 export const noteLeft = (run: string, left: Left): void => {
 	const locks = instanceLocks();
 	const descriptors = [...descriptorsOf(left.overlay), ...locks.map(([, fd]) => fd)];
-	const note: Note = {format: FORMAT, descriptors, left, locks};
+	const note: HandoverNote = {format: FORMAT, descriptors, left, locks};
 	const file = leftIn(run);
 	rmSync(file, {force: true});
 	writeFileSync(file, JSON.stringify(note), {mode: 0o600, flag: 'wx'});
@@ -72,7 +72,7 @@ export const takeLeft = (log: (text: string) => void): Left | undefined => {
 	const file = process.env['HEKAFS_LEFT'];
 	delete process.env['HEKAFS_LEFT'];
 	if (file === undefined) return undefined;
-	const {format, descriptors, left, locks} = JSON.parse(readFileSync(file, 'utf8')) as Note;
+	const {format, descriptors, left, locks} = JSON.parse(readFileSync(file, 'utf8')) as HandoverNote;
 	truncateSync(file);
 	for (const fd of descriptors) keepInExec(fd, false);
 	if (format === FORMAT) {

@@ -68,14 +68,14 @@ const OF_THE_NODE: ReadonlySet<ListedReason> = new Set([
 ]);
 
 /** A reason that several nodes may report. The node is named unless it is this one. */
-interface Told {
+interface ReportedReason {
 	readonly reason: Reason & {readonly code: ListedReason};
 	readonly report: StatusReport;
 	/** Null: this node. */
 	readonly on: string | null;
 }
 
-const subjectOf = ({reason: {code, text}, report}: Told): string => {
+const subjectOf = ({reason: {code, text}, report}: ReportedReason): string => {
 	if (OF_THE_NODE.has(code)) return report.node.uuid;
 	if (code.startsWith('marker-')) return MARKER.exec(text)?.[1] ?? '';
 	if (code === 'server-down') return uuidIn(text);
@@ -114,7 +114,7 @@ const brickRemedy = (text: string, at: SelfSeen): Omit<Remedy, 'on'> => {
 };
 
 /** @param self for commands on this node; on others hekafsd is assumed to be where commands find it */
-const remedyOf = (told: Told, self: SelfSeen, reported: readonly Reported[]): Remedy => {
+const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Reported[]): Remedy => {
 	const {reason, report, on} = told;
 	const at = on === null ? self : {...self, runIsDefault: true};
 	const subject = subjectOf(told);
@@ -173,13 +173,13 @@ const remedyOf = (told: Told, self: SelfSeen, reported: readonly Reported[]): Re
 	}
 };
 
-const findingOf = (told: Told, self: SelfSeen, reported: readonly Reported[]): Finding => {
+const findingOf = (told: ReportedReason, self: SelfSeen, reported: readonly Reported[]): Finding => {
 	const {reason, on} = told;
 	const where = on !== null && OF_THE_NODE.has(reason.code) ? `on ${on}: ` : '';
 	return finding(reason.code, subjectOf(told), `${where}${reason.text}`, remedyOf(told, self, reported));
 };
 
-const toldBy = (report: StatusReport, on: string | null): readonly Told[] =>
+const toldBy = (report: StatusReport, on: string | null): readonly ReportedReason[] =>
 	report.reasons.flatMap(reason =>
 		isListed(reason.code) ? [{reason: {...reason, code: reason.code}, report, on}] : [],
 	);

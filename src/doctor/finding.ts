@@ -23,13 +23,13 @@ export type CheckName = keyof typeof CHECKS;
 /** A problem prevents something, now or later; a warning should be mended before it becomes a problem. */
 type Severity = 'problem' | 'warning';
 
-interface Entry {
+interface FindingType {
 	readonly check: CheckName;
 	readonly severity: Severity;
 	readonly why: string;
 }
 
-const entry = (check: CheckName, severity: Severity, why: string): Entry => ({check, severity, why});
+const entry = (check: CheckName, severity: Severity, why: string): FindingType => ({check, severity, why});
 
 const WRITES_STOP = 'while it is so, writes are refused on every node that sees it';
 
@@ -128,7 +128,7 @@ export const CATALOGUE = {
 	'split-brain': entry('agreement', 'problem', 'these files can not be read'),
 	'heals-pending': entry('agreement', 'warning', 'until they are done some files have fewer good replicas'),
 	'copy-not-kept': entry('agreement', 'warning', 'without quorum this node would read an old copy'),
-} as const satisfies Readonly<Record<string, Entry> & Record<ListedReason, Entry>>;
+} as const satisfies Readonly<Record<string, FindingType> & Record<ListedReason, FindingType>>;
 
 export type FindingCode = keyof typeof CATALOGUE;
 export const FINDING_CODES = Object.keys(CATALOGUE) as readonly FindingCode[];

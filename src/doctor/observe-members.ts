@@ -83,7 +83,7 @@ export const everybody = (
 	return [...members, ...servers].filter(({uuid}) => uuid !== self);
 };
 
-export interface Asking {
+export interface MemberQuery {
 	readonly self: NodeUuid | null;
 	readonly set: ServerSet | null;
 	readonly peerPort: number;
@@ -94,7 +94,7 @@ export interface Asking {
 	readonly signal: AbortSignal;
 }
 
-const askReach = async (uuid: NodeUuid, address: string, asking: Asking): Promise<Seen<ReachAnswer>> => {
+const askReach = async (uuid: NodeUuid, address: string, asking: MemberQuery): Promise<Seen<ReachAnswer>> => {
 	const {secret, self, ownPorts, peerPort, signal} = asking;
 	const unseen = (problem: string): Seen<ReachAnswer> => ({kind: 'unseen', problem});
 	if (secret === undefined || self === null)
@@ -119,7 +119,7 @@ const askReach = async (uuid: NodeUuid, address: string, asking: Asking): Promis
 
 const seeMember = async (
 	{uuid, addresses}: Pick<Member, 'uuid' | 'addresses'>,
-	asking: Asking,
+	asking: MemberQuery,
 ): Promise<MemberSeen> => {
 	const {set, peerPort: port, signal} = asking;
 	const brickPort = set?.servers.find(server => server.uuid === uuid)?.port;
@@ -170,7 +170,7 @@ const seeMember = async (
 /** Looks at all members in parallel, each with its own deadline. */
 export const seeMembers = async (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
-	asking: Asking,
+	asking: MemberQuery,
 ): Promise<readonly MemberSeen[]> => Promise.all(members.map(async member => seeMember(member, asking)));
 
 /** The error for checks that need the members while these are unknown. */

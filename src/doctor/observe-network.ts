@@ -184,14 +184,14 @@ const MAX_ADDRESSES = 4;
 /** No more names are resolved for one question. */
 const MAX_NAMES = 32;
 
-interface Known {
+interface KnownMembers {
 	members(): readonly Member[];
 	/** Where a node may be reached, best first. */
 	addressesOf(node: NodeUuid): readonly string[];
 }
 
 /** Answers another node's question whether this one reaches it: connects to ports of that node, and of no other. */
-const answerReach = async ({from, ports}: ReachRequest, known: Known): Promise<ReachAnswer> => {
+const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Promise<ReachAnswer> => {
 	const addresses = known.addressesOf(from);
 	if (addresses.length === 0)
 		throw new HekafsError('HEKAFS_REFUSED', `this node knows no member ${from}`, {
@@ -221,7 +221,7 @@ const answerReach = async ({from, ports}: ReachRequest, known: Known): Promise<R
 };
 
 /** Adds this answer to those of heal/. */
-export const withReach = (peers: Omit<PeerRequests, 'reach'>, known: Known): PeerRequests => ({
+export const withReach = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
 	locks: async (request, context) => peers.locks(request, context),
 	announce: async (request, context) => peers.announce(request, context),
 	switching: async (request, context) => peers.switching(request, context),

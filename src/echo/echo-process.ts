@@ -31,7 +31,7 @@ const TO_WRITE = O.WRONLY | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC;
 const ANY_TIME = {sec: 0n, nsec: 0};
 
 /** One file or directory, by its name in a directory that is open: no other name is asked for during an act. */
-interface Place {
+interface NameAt {
 	readonly directory: number;
 	readonly name: CString;
 }
@@ -88,7 +88,7 @@ class Echoing {
 		this.#directories.clear();
 	}
 
-	#repeat(act: Act, at: Place | undefined, to: Place | undefined): boolean {
+	#repeat(act: Act, at: NameAt | undefined, to: NameAt | undefined): boolean {
 		// Of a rename between directories one may be gone: for the other the name came or went.
 		if (at === undefined) return to === undefined || this.#appear(to, act);
 		switch (act.kind) {
@@ -113,21 +113,21 @@ class Echoing {
 		}
 	}
 
-	#appear({directory, name}: Place, act: Act): boolean {
+	#appear({directory, name}: NameAt, act: Act): boolean {
 		if (!this.say('appear')) return false;
 		if ('isDirectory' in act && act.isDirectory) mkdirat(directory, name, 0o700);
 		else symlinkat(name, directory, name);
 		return true;
 	}
 
-	#vanish({directory, name}: Place, isDirectory: boolean, ino: string | null): boolean {
+	#vanish({directory, name}: NameAt, isDirectory: boolean, ino: string | null): boolean {
 		if (!this.say('vanish', {isDirectory, ino: ino ?? NO_INO})) return false;
 		lookAgain(directory, name);
 		unlinkat(directory, name, isDirectory ? AT.REMOVEDIR : 0);
 		return true;
 	}
 
-	#move(from: Place, to: Place, isDirectory: boolean): boolean {
+	#move(from: NameAt, to: NameAt, isDirectory: boolean): boolean {
 		if (!this.say('place')) return false;
 		lookAgain(to.directory, to.name);
 		statx(from.directory, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, this.#statx, STATX_BASIC_STATS);
@@ -138,14 +138,14 @@ class Echoing {
 		return true;
 	}
 
-	#setTimes({directory, name}: Place, atime: TimeChange): void {
+	#setTimes({directory, name}: NameAt, atime: TimeChange): void {
 		const fd = openWithin(directory, name, PATH_ONLY);
 		if (fd < 0) return;
 		utimensat(fd, EMPTY_PATH, atime, ANY_TIME, AT.EMPTY_PATH);
 		close(fd);
 	}
 
-	#write({directory, name}: Place, isModified: boolean): void {
+	#write({directory, name}: NameAt, isModified: boolean): void {
 		const fd = openWithin(directory, name, TO_WRITE);
 		if (fd < 0) return;
 		if (isModified) futimens(fd, 'omit', ANY_TIME);
@@ -156,7 +156,7 @@ class Echoing {
 		return this.#mounts.some(mount => mount === path || mount.startsWith(`${path}/`));
 	}
 
-	#placeOf(path: string): Place | undefined {
+	#placeOf(path: string): NameAt | undefined {
 		const parent = parentOf(path);
 		const directory = parent === '' ? this.#root : (this.#directories.get(parent) ?? this.#open(parent));
 		return directory < 0 ? undefined : {directory, name: cstring(Buffer.from(nameOf(path), 'latin1'))};

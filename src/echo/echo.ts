@@ -32,14 +32,14 @@ const AGAIN_MS = 1000;
  */
 const CLOSED_MS = 2000;
 
-type Overlaid = Pick<
+type EchoOverlay = Pick<
 	Overlay,
 	'mountpoint' | 'device' | 'pathOf' | 'fileOf' | 'namesIn' | 'admitEcho' | 'idleForMs'
 >;
 
 export interface EchoOptions {
 	/** Undefined while it is not mounted. */
-	readonly overlay: () => Overlaid | undefined;
+	readonly overlay: () => EchoOverlay | undefined;
 	/**
 	 * Reads what other nodes have written to their journals since, which comes to `learn`. Never rejects.
 	 * @returns false until the journals were read to their end once: so long nothing comes to `learn`
@@ -52,7 +52,7 @@ export interface EchoOptions {
 	readonly log: (text: string) => void;
 }
 
-interface Waiting {
+interface PendingAct {
 	readonly act: Act;
 	readonly sinceMs: number;
 }
@@ -62,7 +62,7 @@ const textOf = (path: Uint8Array): string => Buffer.from(path).toString('latin1'
 export class Echo {
 	readonly #o: EchoOptions;
 	readonly #reactions: Reactions;
-	#waiting: Waiting[] = [];
+	#waiting: PendingAct[] = [];
 	/** Files that were made or emptied, and since when; by path, the oldest first. */
 	readonly #unclosed = new Map<string, number>();
 	/** Directories that somebody was told of, and when; by path. */
@@ -163,7 +163,7 @@ export class Echo {
 		return nowMs >= this.#lookedMs + this.#lookTookMs + restAfter(pace, this.#lookTookMs);
 	}
 
-	async #look(overlay: Overlaid): Promise<void> {
+	async #look(overlay: EchoOverlay): Promise<void> {
 		this.#lookedMs = performance.now();
 		const {device, mountpoint} = overlay;
 		// Changes are repeated there: who watches another mount of the same files is not told.
@@ -189,7 +189,7 @@ export class Echo {
 	}
 
 	/** Undefined: it can't be started now. */
-	#started(overlay: Overlaid): Repeater | undefined {
+	#started(overlay: EchoOverlay): Repeater | undefined {
 		if (this.#end === undefined) return undefined;
 		const ended = this.#repeater?.ended;
 		if (ended !== undefined) {
@@ -203,7 +203,7 @@ export class Echo {
 	}
 
 	/** What may have changed is told as if it had: once for each file. */
-	async #findMissed(overlay: Overlaid, missingSinceMs: number): Promise<void> {
+	async #findMissed(overlay: EchoOverlay, missingSinceMs: number): Promise<void> {
 		const files = this.#o.files();
 		if (files === undefined) return;
 		const paths = [...this.#paths.keys()];
@@ -239,7 +239,7 @@ export class Echo {
 		for (const [path, sinceMs] of this.#new)
 			if (sinceMs + NEW_DIRECTORY_MS < this.#lookedMs) this.#new.delete(path);
 		const taken: Act[] = [];
-		let left: Waiting[] = [];
+		let left: PendingAct[] = [];
 		for (const waiting of this.#waiting) {
 			const {act, sinceMs} = waiting;
 			if (this.#concerns(act)) {
@@ -273,7 +273,7 @@ export class Echo {
 		return this.#watched.everything || this.#paths.has(path) || this.#paths.has(parentOf(path));
 	}
 
-	async #tell(overlay: Overlaid, acts: readonly Act[]): Promise<void> {
+	async #tell(overlay: EchoOverlay, acts: readonly Act[]): Promise<void> {
 		const repeater = this.#started(overlay);
 		const problem = await repeater?.tell(acts);
 		const isToRepeat = repeater === undefined || (problem !== undefined && !this.#isSecondTry);

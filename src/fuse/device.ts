@@ -11,7 +11,7 @@ import {OPCODE} from './wire/abi.ts';
 import {ReplyBuffer} from './wire/reply.ts';
 import {RequestBuffer} from './wire/request.ts';
 
-export interface MountOptions extends Pick<InitOptions, 'maxWrite'> {
+export interface FuseMountOptions extends Pick<InitOptions, 'maxWrite'> {
 	/** Absolute, without symbolic links (`resolveMountpoint`). */
 	readonly mountpoint: string;
 	readonly fsname: string;
@@ -48,7 +48,7 @@ const REMEDIES: Readonly<Record<number, string>> = {
 };
 
 /** Mounts the device. @returns the connection; the INIT request then waits to be read */
-export const mountDevice = (fd: number, options: MountOptions): FuseConnection => {
+export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnection => {
 	const data = [
 		`fd=${fd},rootmode=40000,user_id=0,group_id=0,max_read=${options.maxWrite}`,
 		options.allowOther ? ',allow_other' : '',

@@ -13,7 +13,7 @@ type QueuePlaces = Omit<QueueBuffers, 'cells' | 'bytes'> & {
 	readonly bytes: MemoryPlace;
 };
 
-interface Mount {
+interface KeptConnection {
 	/** A descriptor of the device. */
 	readonly fd: number;
 	readonly connection: number;
@@ -22,7 +22,7 @@ interface Mount {
 }
 
 /** Where a process has what the next one needs. */
-export interface SessionPlaces extends Mount {
+export interface SessionPlaces extends KeptConnection {
 	readonly control: MemoryPlace;
 	/** The requests that no thread has taken yet. */
 	readonly queue: QueuePlaces;
@@ -31,7 +31,7 @@ export interface SessionPlaces extends Mount {
 }
 
 /** What a process leaves to the next, which serves the same mount. */
-export interface LeftSession extends Mount {
+export interface LeftSession extends KeptConnection {
 	/** Requests of clients that wait for a lock, in base64. */
 	readonly waiting: readonly string[];
 	/** The process was killed. */
@@ -53,7 +53,7 @@ const placesOfQueue = ({cells, bytes, ...sizes}: QueueBuffers): QueuePlaces => (
 });
 
 export const placesOfSession = (
-	mount: Mount,
+	mount: KeptConnection,
 	control: SharedArrayBuffer,
 	queue: QueueBuffers,
 	parked: QueueBuffers,

@@ -3,7 +3,7 @@
  * the waiter, tries them in turn.
  */
 import type {Control} from './control.ts';
-import {createQueueBuffers, type QueueBuffers, RequestQueue, type Taken} from './queue.ts';
+import {createQueueBuffers, type QueueBuffers, RequestQueue, type DequeuedRequest} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 
 /** At most this many clients can wait at the same time; more get ENOLCK. */
@@ -75,7 +75,7 @@ export class LockWaits {
 	 * @param attempt tries a parked request; parks it again, or answers it and returns true
 	 * @param take takes the next request into the worker's own buffer
 	 */
-	serve(take: () => Taken | undefined, attempt: (taken: Taken) => boolean): void {
+	serve(take: () => DequeuedRequest | undefined, attempt: (taken: DequeuedRequest) => boolean): void {
 		const cells = this.#cells;
 		const goOn = (): boolean =>
 			this.parked.count > 0 && this.#control.ended === undefined && !this.#control.isPaused;
@@ -91,7 +91,7 @@ export class LockWaits {
 	}
 
 	/** Tries each parked request once. @returns whether one was answered */
-	#round(take: () => Taken | undefined, attempt: (taken: Taken) => boolean): boolean {
+	#round(take: () => DequeuedRequest | undefined, attempt: (taken: DequeuedRequest) => boolean): boolean {
 		let progress = false;
 		for (let left = this.parked.count; left > 0; left--) {
 			const taken = take();

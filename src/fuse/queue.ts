@@ -67,7 +67,7 @@ export const placesIn = (
 		.map(slot => slot * slotSize);
 };
 
-export interface Taken {
+export interface DequeuedRequest {
 	/** Bytes of the request, now in the caller's buffer. */
 	readonly length: number;
 	/** When it was read from the device, on the control's clock. */
@@ -199,7 +199,7 @@ export class RequestQueue {
 	}
 
 	/** Takes the oldest request and copies it to the start of `into`. */
-	pop(into: Buffer): Taken | undefined {
+	pop(into: Buffer): DequeuedRequest | undefined {
 		const cells = this.#cells;
 		if (this.count === 0) return undefined;
 		this.#lock();

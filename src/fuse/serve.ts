@@ -6,7 +6,7 @@ import type {FilesystemOps} from './filesystem.ts';
 import {interrupt, type Interruptible} from './interrupts.ts';
 import {type LockWaitBuffers, LockWaits, SETTLE_MS} from './lock-waits.ts';
 import {callEverybody, ReadingTurn} from './reading-turn.ts';
-import {mustNotBeRefused, RequestQueue, type QueueBuffers, type Taken} from './queue.ts';
+import {mustNotBeRefused, RequestQueue, type QueueBuffers, type DequeuedRequest} from './queue.ts';
 import {Tally} from './tally.ts';
 import {IN_HEADER_SIZE, OPCODE, opcodeName, OUT_HEADER_SIZE} from './wire/abi.ts';
 import {encodeErrorReply, ReplyBuffer} from './wire/reply.ts';
@@ -192,7 +192,7 @@ class ServingThread {
 		const {memory} = this.#request;
 		this.#waits.serve(
 			() => this.#waits.parked.pop(memory),
-			({length, readAtMs}: Taken) =>
+			({length, readAtMs}: DequeuedRequest) =>
 				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
 		);
 	}

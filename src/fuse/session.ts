@@ -77,12 +77,12 @@ export interface SessionOptions {
 const STEADY_WORKERS = 2;
 
 /** Options with every default filled in. */
-type Settings = Required<Omit<SessionOptions, 'deadlinesMs' | 'left'>> &
+type SessionSettings = Required<Omit<SessionOptions, 'deadlinesMs' | 'left'>> &
 	Pick<SessionOptions, 'deadlinesMs' | 'left'>;
 
 /** Fills in the defaults, and checks the options. @throws HekafsError HEKAFS_USAGE, HEKAFS_MOUNT_FAILED (no such directory) */
-const withDefaults = (options: SessionOptions): Settings => {
-	const settings: Settings = {
+const withDefaults = (options: SessionOptions): SessionSettings => {
+	const settings: SessionSettings = {
 		workers: 8,
 		maxWorkers: 128,
 		deadlineMs: 10_000,
@@ -171,7 +171,7 @@ class FuseSession implements Session {
 	readonly places: SessionPlaces;
 	readonly #fd: number;
 	readonly #connection: FuseConnection;
-	readonly #settings: Settings;
+	readonly #settings: SessionSettings;
 	readonly #control: Control;
 	readonly #queue: RequestQueue;
 	/** Those of clients that wait for a lock. */
@@ -192,7 +192,7 @@ class FuseSession implements Session {
 	#ending: Promise<void> | undefined;
 	#stuckWorkers = 0;
 
-	constructor(fd: number, connection: FuseConnection, settings: Settings) {
+	constructor(fd: number, connection: FuseConnection, settings: SessionSettings) {
 		this.#fd = fd;
 		this.#connection = connection;
 		this.#settings = settings;
@@ -450,7 +450,7 @@ class FuseSession implements Session {
 	}
 }
 
-const mountAnew = (settings: Settings): {readonly fd: number; readonly connection: FuseConnection} => {
+const mountAnew = (settings: SessionSettings): {readonly fd: number; readonly connection: FuseConnection} => {
 	const fd = openDevice();
 	let connection: FuseConnection | undefined;
 	try {

@@ -68,7 +68,7 @@ export const parsePendingCount = (value: Buffer): number | undefined => {
 	return /^\d{1,15}$/.test(text) ? Number(text) : undefined;
 };
 
-export interface MountOptions {
+export interface ClientMountOptions {
 	/** Text of the client volfile. */
 	readonly volfile: string;
 	/** Absolute path of the mount point; made if absent, removed after the unmount. */
@@ -124,7 +124,7 @@ const INODES_KEPT = 1 << 20;
 const POLL_MS = 10;
 
 /** The client's arguments after those for its files. */
-export const clientArguments = (o: MountOptions): string[] => [
+export const clientArguments = (o: ClientMountOptions): string[] => [
 	'--process-name',
 	'fuse',
 	`--attribute-timeout=${o.attributeTimeoutS ?? DEFAULT_ATTRIBUTE_S}`,
@@ -143,7 +143,7 @@ export const clientArguments = (o: MountOptions): string[] => [
 const isOurs = (mount: Mount | undefined, connection?: number): mount is Mount =>
 	mount?.type === GLUSTER_MOUNT_TYPE && (connection === undefined || mount.minor === connection);
 
-const mountFailed = (o: MountOptions, why: string): HekafsError => {
+const mountFailed = (o: ClientMountOptions, why: string): HekafsError => {
 	if (/Authentication failed/i.test(why))
 		return new HekafsError('HEKAFS_NOT_ADMITTED', 'The config servers do not admit this node', {
 			cause: new Error(why),
@@ -156,7 +156,7 @@ const mountFailed = (o: MountOptions, why: string): HekafsError => {
 };
 
 /** glusterfs always exits with 0, and a client that a brick refuses unmounts itself again: only the mount table counts. */
-const waitForMount = async (o: MountOptions, process: VerifiedProcess): Promise<Mount> => {
+const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Promise<Mount> => {
 	const deadline = performance.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 	for (;;) {
 		const mount = findMount(o.directory);
@@ -171,9 +171,9 @@ class GlusterMount implements ClientMount {
 	readonly directory: string;
 	readonly #connection: FuseConnection;
 	readonly #process: VerifiedProcess;
-	readonly #options: MountOptions;
+	readonly #options: ClientMountOptions;
 
-	constructor(options: MountOptions, process: VerifiedProcess, mount: Mount) {
+	constructor(options: ClientMountOptions, process: VerifiedProcess, mount: Mount) {
 		this.directory = options.directory;
 		this.#connection = new FuseConnection(mount.minor);
 		this.#process = process;
@@ -222,7 +222,7 @@ class GlusterMount implements ClientMount {
  * @throws HEKAFS_MOUNT_FAILED · HEKAFS_BUSY · HEKAFS_MOUNTPOINT_NOT_EMPTY · HEKAFS_PROGRAM_MISSING · HEKAFS_NO_SPACE · HEKAFS_TIMEOUT;
  * nothing is left behind then
  */
-export const mountGeneration = async (o: MountOptions): Promise<ClientMount> => {
+export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMount> => {
 	await prepareMountPoint(o.directory);
 	try {
 		const start = await startDaemon({
@@ -249,7 +249,10 @@ export const mountGeneration = async (o: MountOptions): Promise<ClientMount> => 
  * The mount that an earlier process has made with these options; undefined when it is gone.
  * @param isExact whether its volfile must be the same, too: only then are the servers certainly these
  */
-export const findGeneration = async (o: MountOptions, isExact: boolean): Promise<ClientMount | undefined> => {
+export const findGeneration = async (
+	o: ClientMountOptions,
+	isExact: boolean,
+): Promise<ClientMount | undefined> => {
 	const process = isExact ? await runningWith(o, o.volfile) : await findProcess(pidFileOf(o));
 	const mount = findMount(o.directory);
 	return process !== undefined && isOurs(mount) ? new GlusterMount(o, process, mount) : undefined;

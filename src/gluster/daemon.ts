@@ -15,7 +15,7 @@ import {
 import {readOrNothing} from '../posix/process-status.ts';
 
 /** The first letter of a line: E error, C critical, A alert, M emergency; W, N, I, D, T are less severe. */
-interface LogLine {
+interface GlusterLogLine {
 	readonly level: string;
 	/** Name of the translator, such as `0-posix`. */
 	readonly from: string;
@@ -27,7 +27,7 @@ const GRAVE_LEVELS = new Set(['E', 'C', 'A', 'M']);
 /** `[2024-05-01 10:00:00.000000 +0000] E [MSGID: 113071] [posix-common.c:706:posix_init] 0-posix: message [{errno=…}]` */
 const LOG_LINE = /^\[\d[^\]]*\] ([A-Z]) (?:\[MSGID: \d+\] )?\[[^\]]*\] ([^\s:]+): (.*)$/;
 
-export const parseLogLine = (line: string): LogLine | undefined => {
+export const parseLogLine = (line: string): GlusterLogLine | undefined => {
 	const match = LOG_LINE.exec(line);
 	return match === null ? undefined : {level: match[1]!, from: match[2]!, message: match[3]!.trim()};
 };

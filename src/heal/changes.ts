@@ -19,7 +19,7 @@ import {type Decision} from './decide.ts';
 import {isClean, restAfterCount} from './heal-counter.ts';
 import {type Loop} from './loop.ts';
 import {type Node} from './node.ts';
-import {planRetire, type RetireRequest} from './plan-retire.ts';
+import {planRetire, type RetireGoal} from './plan-retire.ts';
 import {planServe} from './plan-serve.ts';
 import {
 	type ClusterObservation,
@@ -252,13 +252,13 @@ export class Changes {
 	}
 
 	/** Removes a config server from the set. @returns what was done, as text */
-	async retire(request: RetireRequest & Asker): Promise<string> {
+	async retire(request: RetireGoal & Asker): Promise<string> {
 		const plan = await this.#retire(request, false);
 		const subject = namesIn({members: null}, plan)(request.subject);
 		return `${subject} is no config server any more; ${plan.to.servers.length} remain in epoch ${plan.to.epoch}`;
 	}
 
-	async #retire(request: RetireRequest & Asker, rejoins: boolean): Promise<Plan> {
+	async #retire(request: RetireGoal & Asker, rejoins: boolean): Promise<Plan> {
 		const {node} = this.#o;
 		return this.#change(request, o => {
 			const plan = planRetire(o, request);

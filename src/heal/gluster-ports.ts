@@ -19,7 +19,7 @@ import {
 	type ClientMount,
 	findGeneration,
 	mountGeneration,
-	type MountOptions,
+	type ClientMountOptions,
 	parseReplicateState,
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
@@ -167,7 +167,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		return mount && this.#use(set, generation, mount);
 	}
 
-	#mountOptions(set: ServerSet, generation: Generation): MountOptions {
+	#mountOptions(set: ServerSet, generation: Generation): ClientMountOptions {
 		const {runDirectory, logDirectory} = this.#o;
 		return {
 			volfile: this.volfile(set),

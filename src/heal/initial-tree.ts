@@ -14,7 +14,7 @@ interface Placed {
 	readonly gid?: number;
 }
 
-export type TreeEntry =
+export type InitialFile =
 	| (Placed & {readonly kind: 'dir'; readonly mode: number})
 	| (Placed & {readonly kind: 'file'; readonly mode: number; readonly content: string | Uint8Array})
 	| (Placed & {readonly kind: 'symlink'; readonly target: string});
@@ -45,8 +45,8 @@ Write files whole: to a temporary name beside, then mv. Ranges and names are cla
 .hekafs/healthy     is there while all is well; .hekafs/reason says what is not, and what to do
 `;
 
-const dir = (path: string, mode = 0o755): TreeEntry => ({kind: 'dir', path, mode});
-const file = (path: string, content: string, mode = 0o644): TreeEntry => ({
+const dir = (path: string, mode = 0o755): InitialFile => ({kind: 'dir', path, mode});
+const file = (path: string, content: string, mode = 0o644): InitialFile => ({
 	kind: 'file',
 	path,
 	mode,
@@ -73,7 +73,7 @@ const nodesOf = ({
 };
 
 /** All entries, each directory before its content. Addresses were checked when they were learnt, so they are valid file names. */
-export const initialTree = (options: InitialTreeOptions): readonly TreeEntry[] => [
+export const initialTree = (options: InitialTreeOptions): readonly InitialFile[] => [
 	file('README', README),
 	file('format', `${TREE_FORMAT}\n`),
 	...(options.filesystemId === undefined ? [] : [file('filesystem', `${options.filesystemId}\n`)]),

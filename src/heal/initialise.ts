@@ -7,7 +7,7 @@ import {errnoOf, requireMissing} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
 import {parseFilesystemId, parseNodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
-import {initialTree, type TreeEntry} from './initial-tree.ts';
+import {initialTree, type InitialFile} from './initial-tree.ts';
 import {MACHINERY, type Store} from './store.ts';
 
 const topOf = (path: string): string => path.split('/', 1)[0]!;
@@ -16,7 +16,7 @@ const topOf = (path: string): string => path.split('/', 1)[0]!;
 const contentOf = async (store: Store): Promise<readonly string[]> =>
 	((await store.listAgain('')) ?? []).filter(name => name !== MACHINERY.directory);
 
-const build = async (store: Store, base: string, tree: readonly TreeEntry[]): Promise<void> => {
+const build = async (store: Store, base: string, tree: readonly InitialFile[]): Promise<void> => {
 	await store.mkdir(MACHINERY.staging, 0o700);
 	await store.mkdir(base, 0o700);
 	for (const entry of tree) {
@@ -84,7 +84,7 @@ const finishInterrupted = async (store: Store): Promise<boolean> => {
  * @returns how many top-level entries there are now
  * @throws HekafsError HEKAFS_POPULATED when there is content, HEKAFS_BUSY when another node holds the lock
  */
-export const initialise = async (store: Store, tree: readonly TreeEntry[], id: string): Promise<number> => {
+export const initialise = async (store: Store, tree: readonly InitialFile[], id: string): Promise<number> => {
 	// It exists since the filesystem was founded; a local directory has none yet.
 	await store.mkdir(MACHINERY.directory, 0o700);
 	if (!(await store.tryLock(MACHINERY.lock))) {

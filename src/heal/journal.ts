@@ -2,7 +2,7 @@
 import {type Backing, directoryOf} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from '../journal/follower.ts';
-import {type Entry, type JournalRecord} from '../journal/format.ts';
+import {type SegmentItem, type JournalRecord} from '../journal/format.ts';
 import {Gaps} from '../journal/gaps.ts';
 import {contentOf, historyBelow, HistoryKeeper, historyOf, type KeptVersion} from '../journal/history.ts';
 import {type JournalCounter} from '../journal/journal-counter.ts';
@@ -60,13 +60,13 @@ const END_TIMEOUT_MS = 3000;
 /** How long callers wait for the filesystem right after the start; it is usually mounted by then. */
 const START_MS = 10_000;
 
-type Overlaid = Pick<Overlay, 'records' | 'versions'>;
+type JournalOverlay = Pick<Overlay, 'records' | 'versions'>;
 
 export interface JournalOptions {
 	readonly node: Node;
 	readonly counter: JournalCounter;
 	/** Undefined while it is not mounted. */
-	readonly overlay: () => Overlaid | undefined;
+	readonly overlay: () => JournalOverlay | undefined;
 	/**
 	 * Called with all records, this node's and the others', as they become known.
 	 * @param areNew false for those of the past, which are read after each start
@@ -188,7 +188,7 @@ export class Journal {
 	async log(query: LogQuery): Promise<readonly LogLine[]> {
 		await this.#keeper.turn();
 		const entries = await this.#reading(async files => {
-			const found = new Map<NodeUuid, Entry[]>();
+			const found = new Map<NodeUuid, SegmentItem[]>();
 			await readJournals(files, (node, read) => found.set(node, [...(found.get(node) ?? []), ...read]));
 			return found;
 		});
@@ -281,7 +281,7 @@ export class Journal {
 	}
 
 	/** Writes records at once when an operation waits until they are in the journal (`untilWritten`). */
-	async #writeWhenAsked(records: Overlaid['records']): Promise<void> {
+	async #writeWhenAsked(records: JournalOverlay['records']): Promise<void> {
 		for (let question = 0; !this.#ending;) {
 			await records.untilAsked(question);
 			question = records.asked;
@@ -325,7 +325,7 @@ export class Journal {
 		return new Map([...this.#versions.all].filter(([node]) => node !== this.#o.node.self));
 	}
 
-	#read(node: NodeUuid, entries: readonly Entry[]): void {
+	#read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		const own = node === this.#o.node.self;
 		const before = this.#o.counter.start;
 		const records = entries

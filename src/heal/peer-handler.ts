@@ -8,7 +8,7 @@ import {type Answer, type Ask} from '../membership/vote.ts';
 import {adopt} from './adopt.ts';
 import {type AllReady, requireLocksTaken, requireReady} from './all-ready.ts';
 import {type Node} from './node.ts';
-import {type Question, type Reply, type Told} from './ports.ts';
+import {type ChangeRequest, type PeerResult, type Reply} from './ports.ts';
 import {
 	exportsNow,
 	fence,
@@ -21,12 +21,6 @@ import {
 
 /** How long a request waits for its turn in `Node.exclusive`, behind a correction or another change. */
 const TURN_WAIT_MS = 15_000;
-interface ChangeRequest {
-	readonly change: SetChange;
-	readonly question: Question;
-	readonly reason: string;
-	readonly from?: NodeUuid | undefined;
-}
 
 interface Request {
 	readonly set: ServerSet;
@@ -67,7 +61,7 @@ export class PeerHandler {
 		this.#allReady = allReady;
 	}
 
-	async announce({set, reason, from, turnMs}: Request): Promise<Told> {
+	async announce({set, reason, from, turnMs}: Request): Promise<PeerResult> {
 		const node = this.#node;
 		requireOurs(node, set);
 		if (turnMs !== undefined && node.defer(set, reason, turnMs)) {

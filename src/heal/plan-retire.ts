@@ -22,7 +22,7 @@ import {
 	stepsAfterDecision,
 } from './plan.ts';
 
-export interface RetireRequest {
+export interface RetireGoal {
 	readonly subject: NodeUuid;
 	/**
 	 * Whether the operator vouches that the machine is off for good (`--force`). Used only when the first of two servers is dead: the other
@@ -81,7 +81,7 @@ const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined =>
 	);
 };
 
-const changeOf = (o: ClusterObservation, from: ServerSet, {subject, force}: RetireRequest): SetChange => ({
+const changeOf = (o: ClusterObservation, from: ServerSet, {subject, force}: RetireGoal): SetChange => ({
 	format: 1,
 	kind: 'retire',
 	from,
@@ -139,7 +139,7 @@ const unheard = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined 
 const planWithoutQuorum = (
 	o: ClusterObservation,
 	from: ServerSet,
-	{subject, force}: RetireRequest,
+	{subject, force}: RetireGoal,
 ): PlanResult => {
 	const dead = nodeName(o, subject);
 	const survivor = from.servers.find(s => s.uuid !== subject)!;
@@ -222,7 +222,7 @@ const halvedSet = (o: ClusterObservation, subject: NodeUuid): ServerSet | undefi
  * Refused for the last server, for a node that is no server, for a remote node that is alive, and while the other servers are not all up.
  * If the dead server is the first of two, `force` is needed.
  */
-export const planRetire = (o: ClusterObservation, request: RetireRequest): PlanResult => {
+export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResult => {
 	const {subject} = request;
 	const halved = subject === o.self.uuid ? undefined : halvedSet(o, subject);
 	if (halved !== undefined)

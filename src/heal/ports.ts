@@ -176,7 +176,7 @@ export interface OverlayControl {
 /** Requests to other nodes' hekafsd, signed with the cluster's secret. */
 export interface PeerPort {
 	/** Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
-	post(peer: NodeUuid, request: PeerRequest, secret: string): Promise<Told>;
+	post(peer: NodeUuid, request: PeerRequest, secret: string): Promise<PeerResult>;
 	/** Asks a server of the old set about a change. Rejects as `post` does. */
 	ask(
 		peer: NodeUuid,
@@ -198,7 +198,7 @@ export interface PeerRequest {
 }
 
 /** The answer to a request. `defers`, to `announce`: the node has closed its gate, follows by itself, and needs no further request. */
-export type Told = Readonly<Partial<Record<'defers', true>>>;
+export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
 /** The questions to a server about a change: votes, and parts of a change that it has recorded. */
 export type Question =
@@ -210,6 +210,14 @@ export type Question =
 	/** Confirm that the brick bears the mark of the joining server; an error if it doesn't. */
 	| {readonly kind: 'marked'}
 	| BlameQuestion;
+
+/** A question about a change, as the server that is asked receives it. */
+export interface ChangeRequest {
+	readonly change: SetChange;
+	readonly question: Question;
+	readonly reason: string;
+	readonly from?: NodeUuid | undefined;
+}
 
 /** For how many entries does the brick blame one of these servers? */
 export interface BlameQuestion {

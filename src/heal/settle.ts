@@ -3,7 +3,7 @@ import {describeError, HekafsError} from '../errors.ts';
 import {JOURNAL_DIRECTORY} from '../journal/format.ts';
 import {type SetChange} from '../membership/change.ts';
 import {hasServer, sameSet, type ServerSet} from '../membership/server-set.ts';
-import {afterAccepts, afterPromises, ballotAbove, type Outcome, type Word} from '../membership/vote.ts';
+import {afterAccepts, afterPromises, ballotAbove, type VoteOutcome, type Word} from '../membership/vote.ts';
 import {adopt} from './adopt.ts';
 import {holdsInitialTreeOnly} from './initialise.ts';
 import {type Node} from './node.ts';
@@ -34,7 +34,7 @@ const promisedHere = (node: Node, change: SetChange): number => {
 };
 
 /** One round with a ballot of this node's own (docs/MEMBERSHIP.md). */
-const round = async (node: Node, change: SetChange, promised: number): Promise<Outcome> => {
+const round = async (node: Node, change: SetChange, promised: number): Promise<VoteOutcome> => {
 	const ballot = ballotAbove(promised, change, node.self);
 	const first = afterPromises(change, await askServers(node, change, {kind: 'promise', ballot}));
 	if (first.kind !== 'propose') return first;

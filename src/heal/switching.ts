@@ -13,7 +13,7 @@ const RECONNECT_LIMIT_MS = 10_000;
 /** Rounds of discovery in which no node reports the change, after which it counts as cut off. */
 const SILENT_ROUNDS = 2;
 
-interface Change {
+interface AnnouncedChange {
 	readonly why: string;
 	readonly to: SetId;
 	untilMs: number;
@@ -28,13 +28,13 @@ interface Change {
 
 export class Switching {
 	readonly #clock: Pick<Clock, 'now'>;
-	#change: Change | undefined;
+	#change: AnnouncedChange | undefined;
 
 	constructor(clock: Pick<Clock, 'now'>) {
 		this.#clock = clock;
 	}
 
-	#current(): Change | undefined {
+	#current(): AnnouncedChange | undefined {
 		return this.#change !== undefined && this.#clock.now() < this.#change.untilMs ? this.#change : undefined;
 	}
 

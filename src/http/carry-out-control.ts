@@ -20,7 +20,7 @@ import {errnoName} from '../posix/errno.ts';
 import {type Quarantine} from '../repair/quarantine.ts';
 import {type RepairSchedule} from '../repair/repair-schedule.ts';
 import {
-	type Control,
+	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
 	type GoneRequest,
@@ -249,7 +249,7 @@ const notHere = (what: string): HekafsError =>
 		},
 	);
 
-export class DaemonControl implements Control {
+export class DaemonControl implements ControlOperations {
 	readonly #o: ControlOptions;
 
 	constructor(options: ControlOptions) {

@@ -140,7 +140,7 @@ export type QuarantineRequest =
 /** What a hekafsd leaves to the next one (ADR-0080); afterwards an empty file, whose time says when that was. */
 export const leftIn = (run: string): string => path.join(run, 'left.json');
 
-export interface Control {
+export interface ControlOperations {
 	serve(request: ServeRequest, context: ControlContext): Promise<ControlResult>;
 	retire(request: RetireRequest, context: ControlContext): Promise<ControlResult>;
 	init(request: InitRequest, context: ControlContext): Promise<ControlResult>;

@@ -24,7 +24,7 @@ const KINDS = [
 	'lock',
 	'other',
 ] as const;
-type Kind = (typeof KINDS)[number];
+type OperationKind = (typeof KINDS)[number];
 
 /** An opcode without a kind does not compile. */
 const KIND_OF = {
@@ -79,13 +79,13 @@ const KIND_OF = {
 	TMPFILE: 'create',
 	STATX: 'attributes',
 	COPY_FILE_RANGE_64: 'write',
-} as const satisfies Record<OpcodeName, Kind>;
+} as const satisfies Record<OpcodeName, OperationKind>;
 
-const BY_OPCODE = new Array<Kind>(OPCODE_LIMIT).fill('other');
+const BY_OPCODE = new Array<OperationKind>(OPCODE_LIMIT).fill('other');
 for (const [name, kind] of Object.entries(KIND_OF)) BY_OPCODE[OPCODE[name as OpcodeName]] = kind;
 
 interface KindFigures {
-	readonly kind: Kind;
+	readonly kind: OperationKind;
 	/** In the order of RESULTS. */
 	readonly results: readonly number[];
 	/** In the order of BOUNDS_MS, the longer ones last; not cumulated. */

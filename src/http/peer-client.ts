@@ -3,7 +3,7 @@ import {randomBytes} from 'node:crypto';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type BlameQuestion, type PeerPort, type PeerRequest, type Question} from '../heal/ports.ts';
-import {type Answer, exchange, TooLargeError} from '../http-exchange.ts';
+import {type HttpResponse, exchange, TooLargeError} from '../http-exchange.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {errorFromBody} from './answers.ts';
 import {parseAnswer, parseBlames, PEER_PATHS, type PeerReply} from './peer-requests.ts';
@@ -20,7 +20,7 @@ export interface PostOptions {
 	readonly signal?: AbortSignal;
 }
 
-const parseReply = (answer: Answer, peer: string): PeerReply => {
+const parseReply = (answer: HttpResponse, peer: string): PeerReply => {
 	const invalid = (problem: string): HekafsError =>
 		new HekafsError('HEKAFS_PEER_INVALID', `${peer} answered ${problem}`, {
 			remedy: `Check that a hekafsd of the same version listens there, and its --listen and --peer-port.`,
@@ -54,7 +54,7 @@ export const postSigned = async (
 	const bytes = Buffer.from(JSON.stringify(body));
 	const nonce = randomBytes(16).toString('hex');
 	const late = AbortSignal.timeout(timeoutMs);
-	let answer: Answer;
+	let answer: HttpResponse;
 	try {
 		answer = await exchange({
 			target: {

@@ -1,15 +1,16 @@
 /** The signed requests between nodes: their kinds, their bodies, and the interface that carries them out. */
 import * as z from 'zod';
 import {HekafsError} from '../errors.ts';
-import {type SetChange, setChangeSchema} from '../membership/change.ts';
+import {type ChangeRequest, type Question} from '../heal/ports.ts';
+import {setChangeSchema} from '../membership/change.ts';
 import {cleanText, decodeJson} from '../membership/decode.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type ReachAnswer, type ReachRequest, reachRequestSchema} from '../membership/reach.ts';
 import {counterSchema, MAX_SERVERS, nodeUuidSchema, serverSetSchema} from '../membership/schema.ts';
 import {type ServerSet} from '../membership/server-set.ts';
-import {type Answer, type Ask} from '../membership/vote.ts';
+import {type Answer} from '../membership/vote.ts';
 
-export interface PeerRequest {
+export interface PeerRequestBody {
 	/** The server set that the request is about. */
 	readonly set: ServerSet;
 	/** The reason, in one line for logs and for `reason`. */
@@ -22,23 +23,10 @@ export interface PeerRequest {
 	readonly turnMs?: number | undefined;
 }
 
-/** What one server may ask another about a change of the set. */
-type Question =
-	| Ask
-	| {readonly kind: 'start' | 'heal' | 'marked'}
-	| {readonly kind: 'blames'; readonly among: readonly NodeUuid[]};
-
 /** The number of entries for which a server blames others. */
 export interface Blames {
 	readonly kind: 'blames';
 	readonly entries: number;
-}
-
-export interface ChangeRequest {
-	readonly change: SetChange;
-	readonly question: Question;
-	readonly reason: string;
-	readonly from?: NodeUuid | undefined;
 }
 
 /** The JSON object of an answer; the asking node knows its fields. */
@@ -47,17 +35,17 @@ export type PeerReply = Readonly<Record<string, unknown>>;
 /** Carries out the requests of other nodes. A HekafsError reaches the asking node with code, message and remedy. */
 export interface PeerRequests {
 	/** The set will be changed soon: make the preparations that disturb no user. */
-	announce(request: PeerRequest, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
+	announce(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/** The set is about to change: set the gate to `switching`, and drain. */
-	switching(request: PeerRequest, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
+	switching(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/** A question to a server of the old set about a change. It answers after the vote is on its disk, and the request is carried out. */
 	change(request: ChangeRequest, context: {readonly signal: AbortSignal}): Promise<Answer | Blames>;
 	/** Mount this set and switch to it. */
-	adopt(request: PeerRequest, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
+	adopt(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/**
 	 * Take this node's locks again on all bricks. An error while a brick does not know them, or while its own brick has half-made changes.
 	 */
-	locks(request: PeerRequest, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
+	locks(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/** Try to connect to ports of the node that asks, and of no other; changes nothing. */
 	reach(request: ReachRequest, context: {readonly signal: AbortSignal}): Promise<ReachAnswer>;
 }
@@ -79,7 +67,7 @@ const MAX_REASON_CHARS = 500;
 
 // Control characters of a foreign text must not reach logs or terminals.
 const reasonSchema = z.string().transform(text => cleanText(text, MAX_REASON_CHARS));
-const requestSchema: z.ZodType<PeerRequest> = z.object({
+const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 	set: serverSetSchema,
 	reason: reasonSchema,
 	from: nodeUuidSchema.optional(),
@@ -122,7 +110,7 @@ const parse = <T>(body: Uint8Array, schema: z.ZodType<T>): T => {
 };
 
 /** Parses a body. @throws HekafsError HEKAFS_PEER_INVALID that names the wrong field */
-export const parsePeerRequest = (body: Uint8Array): PeerRequest => parse(body, requestSchema);
+export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parse(body, requestSchema);
 
 /** Parses a question about a change. Throws as above. */
 export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parse(body, changeSchema);

@@ -1,7 +1,7 @@
 /** The table of the paths that hekafsd answers, and from where they can be used. */
 import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
 import {
-	type Control,
+	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
 	INIT_MAX_BODY_BYTES,
@@ -82,7 +82,7 @@ export interface RouteHandlers {
 	/** Called when somebody other than a node asks for the status or the metrics. */
 	readonly onWatched?: () => void;
 	readonly peers: PeerRequests;
-	readonly control: Control;
+	readonly control: ControlOperations;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -161,8 +161,12 @@ const peerRoutes = ({peers}: RouteHandlers): readonly Route[] => {
 	];
 };
 
-type Operation = Extract<Route, {kind: 'operation'}>;
-const operation = (path: string, run: Operation['run'], maxBodyBytes = CONTROL_BODY_BYTES): Operation => ({
+type OperationRoute = Extract<Route, {kind: 'operation'}>;
+const operation = (
+	path: string,
+	run: OperationRoute['run'],
+	maxBodyBytes = CONTROL_BODY_BYTES,
+): OperationRoute => ({
 	kind: 'operation',
 	path,
 	doors: SOCKET,

@@ -23,7 +23,7 @@ const debug = createDebug('hekafs:http');
 const PLACES = 256;
 
 /** A limited number of connections. When all are in use, a new one replaces the slowest. */
-class Places {
+class ConnectionSlots {
 	/** Oldest first, each with the request that is being answered. */
 	readonly #taken = new Map<Socket, IncomingMessage | undefined>();
 
@@ -165,8 +165,8 @@ const makeServer = (handler: ReturnType<typeof requestHandler>): Server => {
 
 /** Members of the cluster and all other clients have separate limits. */
 const limitConnections = (server: Server, members: HttpServerOptions['members']): void => {
-	const ofMembers = new Places();
-	const ofOthers = new Places();
+	const ofMembers = new ConnectionSlots();
+	const ofOthers = new ConnectionSlots();
 	server.on('connection', socket => {
 		// A socket that listens on IPv6 shows IPv4 addresses as ::ffff:10.0.0.1.
 		const address = socket.remoteAddress?.replace(/^::ffff:/, '') ?? '';

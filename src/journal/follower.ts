@@ -2,7 +2,7 @@
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {
 	decodeEntry,
-	type Entry,
+	type SegmentItem,
 	FRAME_MAX_BYTES,
 	JOURNAL_DIRECTORY,
 	journalOf,
@@ -33,7 +33,7 @@ interface FollowerOptions {
 	readonly files: () => JournalFiles | undefined;
 	/** Whether a node's journal is read to its end only once: this node's own. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
-	readonly onEntries: (node: NodeUuid, entries: readonly Entry[]) => void;
+	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
 }
 
 /**
@@ -44,7 +44,7 @@ const readSegment = async (
 	files: JournalFiles,
 	path: string,
 	from: number,
-	give: (entries: readonly Entry[]) => void,
+	give: (entries: readonly SegmentItem[]) => void,
 ): Promise<number> => {
 	for (let offset = from; ;) {
 		const bytes = await files.readAt(path, offset, CHUNK_BYTES);

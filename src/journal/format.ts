@@ -167,7 +167,7 @@ interface SegmentHeader {
 	readonly cleanly: boolean;
 }
 
-export type Entry =
+export type SegmentItem =
 	| {readonly kind: 'header'; readonly header: SegmentHeader}
 	/** The other nodes' changes that the node knew when it wrote the records that follow. */
 	| {readonly kind: 'seen'; readonly seen: VersionVector}
@@ -223,14 +223,14 @@ const readState = (value: unknown): FileState | null | undefined => {
 	return {ino, size, mtimeSec, mtimeNsec, mode, uid, gid} as FileState;
 };
 
-const readHeader = ([, format, uuid, run, first, cleanly]: readonly unknown[]): Entry => {
+const readHeader = ([, format, uuid, run, first, cleanly]: readonly unknown[]): SegmentItem => {
 	const node = typeof uuid === 'string' ? parseNodeUuid(uuid) : undefined;
 	if (format !== JOURNAL_FORMAT || node === undefined || !isCount(run) || !isCount(first))
 		return {kind: 'unknown'};
 	return {kind: 'header', header: {node, run, first, cleanly: cleanly === true}};
 };
 
-const readSeen = ([, value]: readonly unknown[]): Entry => {
+const readSeen = ([, value]: readonly unknown[]): SegmentItem => {
 	if (typeof value !== 'object' || value === null) return {kind: 'unknown'};
 	const seen = new Map<NodeUuid, number>();
 	for (const [uuid, counter] of Object.entries(value)) {
@@ -241,7 +241,7 @@ const readSeen = ([, value]: readonly unknown[]): Entry => {
 	return {kind: 'seen', seen};
 };
 
-const readRecord = (values: readonly unknown[]): Entry => {
+const readRecord = (values: readonly unknown[]): SegmentItem => {
 	const [, counter, timeMs, operation, path, to, uid, pid, command, errno, writes, bytes, state] = values;
 	const after = readState(state ?? null);
 	if (!areCounts(counter, timeMs, uid, pid, errno, writes, bytes) || after === undefined)
@@ -254,7 +254,7 @@ const readRecord = (values: readonly unknown[]): Entry => {
 };
 
 /** Never throws: a payload in another form is `unknown`. Ignores elements at the end that newer versions may add. */
-export const decodeEntry = (payload: Buffer): Entry => {
+export const decodeEntry = (payload: Buffer): SegmentItem => {
 	let values: unknown;
 	try {
 		values = packr.unpack(payload);

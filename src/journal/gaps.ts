@@ -1,6 +1,6 @@
 /** Detects missing records of a node: it was killed before it wrote them, or they were removed before this node read them. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Entry, type JournalRecord} from './format.ts';
+import {type SegmentItem, type JournalRecord} from './format.ts';
 
 /** Records of simultaneous changes may be written out of order. A real gap is larger, as counters are reserved ahead. */
 export const OUT_OF_ORDER = 64;
@@ -14,7 +14,7 @@ export class Gaps {
 	 * @param entries the node's next ones
 	 * @returns the time of the last record before the gap, ms since 1970 by the node's clock; undefined when there is no gap
 	 */
-	before(node: NodeUuid, entries: readonly Entry[]): number | undefined {
+	before(node: NodeUuid, entries: readonly SegmentItem[]): number | undefined {
 		let sinceMs: number | undefined;
 		for (const entry of entries) {
 			if (entry.kind === 'header') {

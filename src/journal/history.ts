@@ -147,7 +147,7 @@ export const REST_MS = 2000;
 export const LONGEST_WAIT_MS = 60_000;
 
 /** A file whose content is to be kept, or a renamed directory with all files in it. */
-interface Waiting {
+interface PendingVersion {
 	readonly isDirectory: boolean;
 	/** The record of its last change. */
 	readonly record: JournalRecord;
@@ -157,7 +157,7 @@ interface Waiting {
 	readonly notBeforeMs?: number;
 }
 
-const isRipe = ({record, sinceMs, notBeforeMs = 0}: Waiting, nowMs: number): boolean =>
+const isRipe = ({record, sinceMs, notBeforeMs = 0}: PendingVersion, nowMs: number): boolean =>
 	nowMs >= notBeforeMs && (nowMs - record.timeMs >= REST_MS || nowMs - sinceMs >= LONGEST_WAIT_MS);
 
 const packr = new Packr({useRecords: false});
@@ -199,7 +199,7 @@ interface TurnLimits {
 interface Batch {
 	readonly added: KeptVersion[];
 	/** Files and directories that stop waiting once the index is written. */
-	readonly done: Array<readonly [string, Waiting]>;
+	readonly done: Array<readonly [string, PendingVersion]>;
 }
 
 /**
@@ -225,7 +225,7 @@ const newVersion = (
 export class HistoryKeeper {
 	readonly #node: NodeUuid;
 	readonly #files: () => JournalFiles | undefined;
-	readonly #waiting = new Map<string, Waiting>();
+	readonly #waiting = new Map<string, PendingVersion>();
 	/** When other nodes changed each file last, by their clocks; the file that was changed last comes last. */
 	readonly #elsewhereMs = new Map<string, number>();
 	/** The versions in the index; undefined until it was read. */
@@ -294,7 +294,7 @@ export class HistoryKeeper {
 
 	async #keep(batch: Batch, only: TurnLimits | undefined): Promise<void> {
 		const endMs = performance.now() + (only?.limitMs ?? Number.POSITIVE_INFINITY);
-		const queue: Array<readonly [string, Waiting]> = [...this.#waiting].filter(
+		const queue: Array<readonly [string, PendingVersion]> = [...this.#waiting].filter(
 			([, waiting]) => only === undefined || isRipe(waiting, only.nowMs),
 		);
 		const rest: typeof queue = [];
@@ -329,7 +329,7 @@ export class HistoryKeeper {
 	async #keepSome(
 		files: JournalFiles,
 		{added, done}: Batch,
-		rest: Array<readonly [string, Waiting]>,
+		rest: Array<readonly [string, PendingVersion]>,
 		limitMs: number,
 	): Promise<void> {
 		const versions = await this.#open(files);
@@ -376,9 +376,9 @@ export class HistoryKeeper {
 	async #unfold(
 		files: JournalFiles,
 		path: Buffer,
-		{record, sinceMs}: Waiting,
-	): Promise<ReadonlyArray<readonly [string, Waiting]>> {
-		const added: Array<readonly [string, Waiting]> = [];
+		{record, sinceMs}: PendingVersion,
+	): Promise<ReadonlyArray<readonly [string, PendingVersion]>> {
+		const added: Array<readonly [string, PendingVersion]> = [];
 		for (const {name, isDirectory} of (await files.entries(path)) ?? []) {
 			const key = `${path.toString('latin1')}/${Buffer.from(name).toString('latin1')}`;
 			// A file that was changed since has its own record.

@@ -3,7 +3,7 @@
  * order the nodes' journals are read, because what is gone is removed. No I/O.
  */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Entry, type JournalRecord, REMOVING, SEGMENTS_MAX} from './format.ts';
+import {type SegmentItem, type JournalRecord, REMOVING, SEGMENTS_MAX} from './format.ts';
 import {COMING, directoriesGiven, nameOf} from './names.ts';
 import {type VersionVector} from './vector.ts';
 
@@ -11,7 +11,7 @@ import {type VersionVector} from './vector.ts';
 export const askedName = (path: Uint8Array): string => `/${nameOf(path)}`;
 
 /** What a record tells of a file or a name. */
-interface Word {
+interface LastWord {
 	/** Whether the file was removed, or has left the name. */
 	readonly isGone: boolean;
 	readonly node: NodeUuid;
@@ -31,17 +31,17 @@ const wordsOf = ({operation, path, to, after}: JournalRecord): ReadonlyArray<rea
 };
 
 /** Whether the node that made a change knew the other one. */
-const isAware = (one: Word, other: Word): boolean =>
+const isAware = (one: LastWord, other: LastWord): boolean =>
 	(one.node === other.node ? one.counter : (one.seen?.get(other.node) ?? 0)) >= other.counter;
 
 /** Clocks differ, so times decide only between changes whose nodes did not know of each other's. */
-const isBefore = (one: Word, other: Word): boolean =>
+const isBefore = (one: LastWord, other: LastWord): boolean =>
 	!isAware(one, other) && (isAware(other, one) || one.timeMs < other.timeMs);
 
 /** Takes the entries of each node's journal in their order, in any number of parts. */
 export class LastWords {
 	readonly #followedSinceMs: number;
-	readonly #words: ReadonlyMap<string, Word[]>;
+	readonly #words: ReadonlyMap<string, LastWord[]>;
 	readonly #seen = new Map<NodeUuid, VersionVector>();
 	readonly #segments = new Map<NodeUuid, number>();
 	/** The names among what is asked for. */
@@ -59,7 +59,7 @@ export class LastWords {
 		this.#followedSinceMs = followedSinceMs;
 	}
 
-	read(node: NodeUuid, entries: readonly Entry[]): void {
+	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
 			if (entry.kind === 'header') this.#segments.set(node, (this.#segments.get(node) ?? 0) + 1);

@@ -1,6 +1,6 @@
 /** The journals of all nodes as one audit trail: filtered, ordered by time, with gaps; and its lines as JSON. Pure. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Entry, type JournalRecord} from './format.ts';
+import {type SegmentItem, type JournalRecord} from './format.ts';
 
 export interface LogQuery {
 	/** This path and all below it; from the root, without a leading slash. */
@@ -61,7 +61,7 @@ export const isChosen = (line: LogLine, query: LogQuery): boolean => {
  * The lines of one node's journal, each record once.
  * @param entries of all its segments, oldest first
  */
-export const linesOfNode = (node: NodeUuid, entries: readonly Entry[]): readonly LogLine[] => {
+export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
 	const records = new Map<number, JournalRecord>();
 	/** Headers of segments, by the counter of the first record. */
 	const starts = new Map<number, {readonly run: number; readonly cleanly: boolean}>();

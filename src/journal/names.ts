@@ -2,7 +2,7 @@
  * Follows names through the records of all nodes: which are gone for good, where files went, and which names they had before. Bounded; no
  * I/O.
  */
-import {type Entry, type FileState, type JournalRecord, type Operation, REMOVING} from './format.ts';
+import {type SegmentItem, type FileState, type JournalRecord, type Operation, REMOVING} from './format.ts';
 import {isOfLocks, type LogLine} from './log.ts';
 
 /** A file got a name, or lost it: by a rename or for good. */
@@ -115,7 +115,7 @@ export class Departures {
 const MAKING = new Set<Operation>(['create', 'mknod', 'symlink']);
 
 /** A name that a file got or lost, or both. */
-interface Step {
+interface NameChange {
 	readonly timeMs: number;
 	readonly from: string | undefined;
 	readonly to: string | undefined;
@@ -123,7 +123,7 @@ interface Step {
 	readonly isMade: boolean;
 }
 
-const stepOf = ({operation, path, to, timeMs}: JournalRecord): Step | undefined => {
+const stepOf = ({operation, path, to, timeMs}: JournalRecord): NameChange | undefined => {
 	if (path === null) return undefined;
 	if (MAKING.has(operation)) return {timeMs, from: undefined, to: nameOf(path), isMade: true};
 	if (to === null) return undefined;
@@ -133,7 +133,7 @@ const stepOf = ({operation, path, to, timeMs}: JournalRecord): Step | undefined 
 
 /** Finds the name that a file had before its present one. Takes the entries of each node's journal in any number of parts. */
 export class FormerNames {
-	readonly #steps: ReadonlyMap<string, Step[]>;
+	readonly #steps: ReadonlyMap<string, NameChange[]>;
 	/** Names that were given to directories, and when. */
 	readonly #directories: Array<{readonly name: string; readonly timeMs: number}> = [];
 
@@ -142,7 +142,7 @@ export class FormerNames {
 		this.#steps = new Map([...inos].map(ino => [ino, []]));
 	}
 
-	read(entries: readonly Entry[]): void {
+	read(entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind !== 'record' || entry.record.errno !== 0) continue;
 			const {timeMs} = entry.record;

@@ -1,6 +1,6 @@
 /** Derives versions of files from the records of all nodes: those known here, and that of a server's copy. No I/O. */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Entry, type FileState, type JournalRecord, REMOVING} from './format.ts';
+import {type SegmentItem, type FileState, type JournalRecord, REMOVING} from './format.ts';
 import {joinVectors, type VersionVector} from './vector.ts';
 
 /** Most files whose versions are kept; the least recently changed go first. */
@@ -95,7 +95,7 @@ export class CopyVersions<Key> {
 		this.#wanted = wanted;
 	}
 
-	read(node: NodeUuid, entries: readonly Entry[]): void {
+	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
 			if (entry.kind !== 'record') continue;

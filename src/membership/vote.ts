@@ -130,14 +130,14 @@ export const mayDecide = ({from, to, forced}: SetChange, servers: ReadonlySet<No
 
 export type Answers = ReadonlyMap<NodeUuid, Answer>;
 
-export type Outcome =
+export type VoteOutcome =
 	| {readonly kind: 'decided'; readonly word: Word}
 	| {readonly kind: 'moved'; readonly set: ServerSet}
 	/** These answers don't settle it. `promised`: the highest ballot in them. */
 	| {readonly kind: 'open'; readonly promised: number};
 
 /** The outcome that a single answer proves. */
-const settled = (answers: Answers): Outcome | undefined => {
+const settled = (answers: Answers): VoteOutcome | undefined => {
 	for (const answer of answers.values()) {
 		if (answer.kind === 'moved') return answer;
 		if (answer.kind === 'closed') return {kind: 'decided', word: 'abort'};
@@ -145,7 +145,7 @@ const settled = (answers: Answers): Outcome | undefined => {
 	return undefined;
 };
 
-const open = (answers: Answers): Outcome => ({
+const open = (answers: Answers): VoteOutcome => ({
 	kind: 'open',
 	promised: Math.max(0, ...[...answers.values()].map(a => (a.kind === 'later' ? a.promised : 0))),
 });
@@ -160,7 +160,7 @@ const among = (answers: Answers, kinds: readonly Answer['kind'][]): ReadonlySet<
 export const afterPromises = (
 	change: SetChange,
 	answers: Answers,
-): Outcome | {readonly kind: 'propose'; readonly word: Word} => {
+): VoteOutcome | {readonly kind: 'propose'; readonly word: Word} => {
 	const known = settled(answers);
 	if (known !== undefined) return known;
 	if (!mayDecide(change, among(answers, ['yes', 'never']))) return open(answers);
@@ -171,7 +171,7 @@ export const afterPromises = (
 };
 
 /** The outcome after the servers were asked to accept a word. */
-export const afterAccepts = (change: SetChange, word: Word, answers: Answers): Outcome => {
+export const afterAccepts = (change: SetChange, word: Word, answers: Answers): VoteOutcome => {
 	const known = settled(answers);
 	if (known !== undefined) return known;
 	const counted = among(answers, word === 'go' ? ['yes'] : ['yes', 'never']);

@@ -8,7 +8,7 @@ import {type Asking} from './asking.ts';
 import {type CommitRules} from './commit-rules.ts';
 import {type Guard, isLost} from './guard.ts';
 import {type HandleWriters} from './handle-writers.ts';
-import {type Place} from './inode-layout.ts';
+import {type Dentry} from './inode-layout.ts';
 import {type InodeTable} from './inode-table.ts';
 import {pathOf, type Where} from './path-of.ts';
 import {type Sources} from './sources.ts';
@@ -144,7 +144,7 @@ export class Committing {
 	 * empty until they close it. The last of them removes it, if its content is refused as well.
 	 * @returns as `#removeEmpty`
 	 */
-	#discard(caller: Caller, nodeid: number, fh: number): Place | undefined {
+	#discard(caller: Caller, nodeid: number, fh: number): Dentry | undefined {
 		const {staging, writers} = this.#p;
 		const others = writers.of(nodeid).flatMap(each => (each === fh ? [] : (staging.of(each) ?? [])));
 		for (const other of others) other.inherit();
@@ -263,7 +263,7 @@ export class Committing {
 	 * Removes the file if it is still empty and has its name: another client may have written to it or replaced it.
 	 * @returns where it was; undefined: it was not removed
 	 */
-	#removeEmpty(caller: Caller, nodeid: number): Place | undefined {
+	#removeEmpty(caller: Caller, nodeid: number): Dentry | undefined {
 		const {ops, inodes} = this.#p;
 		const place = inodes.placeOf(nodeid);
 		if (place === undefined) return undefined;

@@ -5,7 +5,7 @@ import {F, flock, LOCK, ofdSetLock} from '../posix/locks.ts';
 import {O} from '../posix/files.ts';
 import {STATX} from '../posix/statx.ts';
 import {DamagedFile} from '../copy/checked-file.ts';
-import {type CopyIndex, type Place} from '../copy/copy-index.ts';
+import {type CopyIndex, type RecordOffset} from '../copy/copy-index.ts';
 import {copyGeneration, copyOf} from './copy-generation.ts';
 import {type Context} from './context.ts';
 import {type CopyView} from './copy-view.ts';
@@ -50,7 +50,7 @@ export const copyOperations = (
 	const names = new GivenNames(handles);
 
 	/** Runs `use` with the copy's record of the node; -ESTALE when the copy lacks the file, -EIO when there is no copy, or the disk has damaged it. */
-	const withNode = <T>(nodeid: number, use: (index: CopyIndex, place: Place) => T): T | number => {
+	const withNode = <T>(nodeid: number, use: (index: CopyIndex, place: RecordOffset) => T): T | number => {
 		const index = view.open(copyOf(root.generation));
 		if (index === undefined) return -EIO;
 		try {
@@ -68,7 +68,7 @@ export const copyOperations = (
 	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): number =>
 		handles.open({kind, nodeid, fd: -1, generation: copyGeneration(copyOf(root.generation)), flags});
 
-	const entryOf = (index: CopyIndex, place: Place, parent: number, name: Buffer): Entry | number => {
+	const entryOf = (index: CopyIndex, place: RecordOffset, parent: number, name: Buffer): Entry | number => {
 		index.attributes(place, ctx.statx);
 		return ctx.entry(parent, name);
 	};

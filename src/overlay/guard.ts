@@ -28,10 +28,10 @@ export const NOT_DONE = Symbol('not done');
 export const UNKNOWN = Symbol('unknown');
 
 /** The fate of a mutation whose answer was lost: a symbol, the lost answer itself, or an error of `isLost` if the mount did not tell. */
-export type Found<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
+export type MutationFate<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
 
 /** Looks in that generation whether the mutation took effect. */
-export type Inspect<T> = (generation: number) => Found<T>;
+export type Inspect<T> = (generation: number) => MutationFate<T>;
 
 /** For mutations that are safe to repeat. */
 export const repeatable = (): typeof NOT_DONE => NOT_DONE;
@@ -128,7 +128,7 @@ export class Guard {
 			if (generation === 0) return lost ?? -EROFS;
 			let result: T | number;
 			try {
-				const found: Found<T> = lost === undefined ? NOT_DONE : inspect!(generation);
+				const found: MutationFate<T> = lost === undefined ? NOT_DONE : inspect!(generation);
 				if (found === UNKNOWN) return -EIO;
 				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
 				// After ESTALE the kernel makes the system call again. That try could be refused, though this one may have been made.

@@ -88,7 +88,7 @@ export const inodeNumbers = (nodes: SharedArrayBuffer): ((nodeid: number) => big
 };
 
 /** The last known name of a node. */
-export interface Place {
+export interface Dentry {
 	readonly parent: number;
 	/** A copy, followed by a NUL. */
 	readonly name: Buffer;

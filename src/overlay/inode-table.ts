@@ -27,7 +27,7 @@ import {
 	WORDS,
 	addLookups,
 	type InodeBuffers,
-	type Place,
+	type Dentry,
 } from './inode-layout.ts';
 import {msSince} from '../steady-clock.ts';
 import {SharedLock} from './shared-lock.ts';
@@ -197,7 +197,7 @@ export class InodeTable {
 	}
 
 	/** @returns the last known name of the node; undefined for the root and for a file without one */
-	placeOf(nodeid: number): Place | undefined {
+	placeOf(nodeid: number): Dentry | undefined {
 		return this.#lock.run(() => {
 			const at = nodeid * WORDS;
 			const block = this.#cells[at + NAME]!;

@@ -29,15 +29,15 @@ const TABLES = [
 	'echo',
 	'ring',
 ] as const satisfies ReadonlyArray<keyof SharedState>;
-type Tables = Readonly<Record<(typeof TABLES)[number], MemoryPlace>>;
+type TablePlaces = Readonly<Record<(typeof TABLES)[number], MemoryPlace>>;
 
 export interface OverlayPlaces {
 	readonly session: SessionPlaces;
-	readonly tables: Tables;
+	readonly tables: TablePlaces;
 }
 
-export const placesOfTables = (state: SharedState): Tables =>
-	Object.fromEntries(TABLES.map(name => [name, placeOf(state[name])])) as Tables;
+export const placesOfTables = (state: SharedState): TablePlaces =>
+	Object.fromEntries(TABLES.map(name => [name, placeOf(state[name])])) as TablePlaces;
 
 /** Holds the words that say how much of a table is in use. */
 const HEAD_BYTES = 128;

@@ -3,7 +3,7 @@
  * beside the new one. A script that writes the former name again, as scripts do before each rename, would change the live file. (ADR-0062)
  */
 import {steadyS} from '../steady-clock.ts';
-import {type Place} from './inode-layout.ts';
+import {type Dentry} from './inode-layout.ts';
 
 const SLASH = 0x2f;
 /** A later rename may overwrite the slot of an earlier one. */
@@ -24,7 +24,7 @@ export const createLeftCells = (): SharedArrayBuffer =>
 const digestOf = (name: Uint8Array): number =>
 	name.reduce((hash, byte) => Math.imul(hash ^ byte, 0x01000193), 0x811c9dc5) | 0;
 
-interface Entry {
+interface NameSlot {
 	/** First word of the slot. */
 	readonly at: number;
 	readonly words: readonly number[];
@@ -46,14 +46,14 @@ export class LeftNames {
 	}
 
 	/** To be called after a file was renamed. */
-	moved(ino: bigint, from: Place, to: Place, nowS = steadyS()): void {
+	moved(ino: bigint, from: Dentry, to: Dentry, nowS = steadyS()): void {
 		const left = this.#entry(ino, from);
 		[...left.words, nowS].forEach((word, i) => Atomics.store(this.#cells, left.at + i, word));
 		this.given(ino, to);
 	}
 
 	/** To be called after a file got a name, which may be one that it had left. */
-	given(ino: bigint, place: Place): void {
+	given(ino: bigint, place: Dentry): void {
 		const entry = this.#entry(ino, place);
 		if (this.#holds(entry)) this.#cells.fill(0, entry.at, entry.at + WORDS);
 	}
@@ -73,17 +73,17 @@ export class LeftNames {
 	 * is there, another node has given it to the file again.
 	 * @param wholeAtS when all servers were last whole
 	 */
-	has(ino: bigint, place: Place, wholeAtS: number): boolean {
+	has(ino: bigint, place: Dentry, wholeAtS: number): boolean {
 		const entry = this.#entry(ino, place);
 		return this.#holds(entry) && Atomics.load(this.#cells, entry.at + LEFT_AT) >= wholeAtS - UNNOTICED_S;
 	}
 
 	/** Without a lock: the words of a slot that is just being written don't match. */
-	#holds({at, words}: Entry): boolean {
+	#holds({at, words}: NameSlot): boolean {
 		return words.every((word, i) => Atomics.load(this.#cells, at + i) === word);
 	}
 
-	#entry(ino: bigint, {parent, name}: Place): Entry {
+	#entry(ino: bigint, {parent, name}: Dentry): NameSlot {
 		const [low, high] = wordsOf(ino);
 		const digest = digestOf(name);
 		// Not its node or path: renaming the directory does not matter, and another one in its place is another one.

@@ -10,7 +10,7 @@ import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './di
 import {type Freshness} from './freshness.ts';
 import {type HandleTable} from './handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './identity.ts';
-import {type Place, ROOT_NODE} from './inode-layout.ts';
+import {type Dentry, ROOT_NODE} from './inode-layout.ts';
 import {type InodeTable} from './inode-table.ts';
 
 const {ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
@@ -296,7 +296,7 @@ export class Nodes {
 	#atPlace<T extends object | number>(
 		nodeid: number,
 		generation: number,
-		look: (directory: number, place: Place) => T | number,
+		look: (directory: number, place: Dentry) => T | number,
 	): T | number {
 		let place = this.#inodes.placeOf(nodeid);
 		for (let tries = 1; place !== undefined; tries++) {

@@ -33,7 +33,7 @@ export interface NameThere {
 }
 
 /** The note on a name. Times are in ms, as 32-bit numbers that wrap. */
-export interface Note {
+export interface NameNote {
 	readonly epoch: number;
 	readonly at: number;
 	/** When the name was first noted, without a long pause since. */
@@ -60,7 +60,7 @@ export class NotedNames {
 	}
 
 	/** @returns undefined: the name was not noted, or another one has replaced it */
-	get(there: NameThere): Note | undefined {
+	get(there: NameThere): NameNote | undefined {
 		const cells = this.#cells;
 		const at = slotOf(there);
 		return this.#lock.run(() =>

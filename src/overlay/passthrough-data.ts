@@ -5,7 +5,7 @@ import {futimens} from '../posix/attributes.ts';
 import {close, copyFileRange, fallocate, lseek, O, pread, pwrite, write} from '../posix/files.ts';
 import {STATX} from '../posix/statx.ts';
 import {type Context} from './context.ts';
-import {type Found, NOT_DONE, repeatable, UNKNOWN} from './guard.ts';
+import {type MutationFate, NOT_DONE, repeatable, UNKNOWN} from './guard.ts';
 import {isFromAhead} from './kept-pages.ts';
 import {reopen, statDescriptor} from './nodes.ts';
 import {dropSetIds} from './set-ids.ts';
@@ -106,7 +106,7 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 		// With O_APPEND on the backing's descriptor, each write goes to the end, so writers on different nodes don't overwrite
 		// each other. A repeated append could write a line twice. The offset is the size that the kernel knew: if the file still has it,
 		// the append was not done.
-		const inspectAppend = (generation: number): Found<number> =>
+		const inspectAppend = (generation: number): MutationFate<number> =>
 			bindings.withHandle(fh, generation, ({fd}) => {
 				const result = statDescriptor(fd, statx, isOfKilled);
 				if (result < 0) return result;

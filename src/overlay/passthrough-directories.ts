@@ -47,7 +47,7 @@ const newChunk = (): Chunk => {
 };
 
 /** The directory that is listed. */
-interface Directory {
+interface OpenDirectory {
 	readonly fd: number;
 	readonly nodeid: number;
 }
@@ -129,7 +129,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 * Adds one entry to the answer, with its attributes.
 	 * @returns false when the answer is full
 	 */
-	const giveEntry = (chunk: Chunk, directory: Directory, sink: DirSink): boolean => {
+	const giveEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
 		const {data, at} = chunk;
 		const name = nameAt(chunk, at);
 		const entry = entryOf(directory.fd, directory.nodeid, name);
@@ -149,7 +149,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 * @param attributes how many entries get attributes
 	 * @returns false when the answer is full
 	 */
-	const giveChunk = (chunk: Chunk, directory: Directory, sink: DirSink, attributes: number): boolean => {
+	const giveChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
 		const {data, words} = chunk;
 		// The root hides the backing's `.hekafs`.
 		const looksAtNames = directory.nodeid === ROOT_NODE;

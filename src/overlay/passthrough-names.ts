@@ -7,9 +7,9 @@ import {linkat, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '
 import {asCaller} from './as-caller.ts';
 import {checkName, type Context} from './context.ts';
 import {DirectoryRenames} from './directory-renames.ts';
-import {type Found, isLost, NOT_DONE, UNKNOWN} from './guard.ts';
+import {type MutationFate, isLost, NOT_DONE, UNKNOWN} from './guard.ts';
 import {S_IFDIR, S_IFMT} from './identity.ts';
-import {type Place} from './inode-layout.ts';
+import {type Dentry} from './inode-layout.ts';
 import {nameLookup} from './name-lookup.ts';
 import {statAt, statDescriptor} from './nodes.ts';
 
@@ -19,7 +19,7 @@ type NameOperations = Pick<
 >;
 
 /** The file at a name that is about to change. */
-interface Named {
+interface FileAtName {
 	/** 0: the name is free. */
 	readonly ino: bigint;
 	/** 0: the kernel does not know the file. */
@@ -31,8 +31,8 @@ interface Named {
 
 /** The files at the two names of a rename. */
 interface Tried {
-	readonly source: Named;
-	readonly target: Named;
+	readonly source: FileAtName;
+	readonly target: FileAtName;
 }
 
 /**
@@ -49,7 +49,7 @@ const isHalfDone = (first: Tried, now: Tried): boolean =>
 export const nameOperations = (ctx: Context): NameOperations => {
 	const {guard, nodes, inodes} = ctx;
 	/** What a killed process knew of the name. The kernel had looked it up before it asked for the change. */
-	const knownBefore = (parent: number, name: Buffer): Named => {
+	const knownBefore = (parent: number, name: Buffer): FileAtName => {
 		const nodeid = inodes.nodeAt(parent, name);
 		const isDirectory = nodeid !== 0 && inodes.typeOf(nodeid) === S_IFDIR;
 		return {ino: nodeid === 0 ? 0n : ctx.inoOf(nodeid), nodeid, isDirectory, last: isDirectory};
@@ -82,7 +82,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				ctx.changed(parent, directory, generation);
 				return made(directory, parent, name);
 			});
-		const inspect = (generation: number): Found<Entry> =>
+		const inspect = (generation: number): MutationFate<Entry> =>
 			nodes.inDirectory(parent, generation, directory => {
 				if (done.made) return ctx.entryAt(directory, parent, name);
 				if (!done.tried) return NOT_DONE;
@@ -104,7 +104,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	 * @param found result of the stat that filled `ctx.statx`
 	 * @returns `found` when that answer was lost
 	 */
-	const named = (found: number): Named | number => {
+	const named = (found: number): FileAtName | number => {
 		if (isLost(found)) return found;
 		if (found < 0) return {ino: 0n, nodeid: 0, isDirectory: false, last: false};
 		const isDirectory = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
@@ -117,7 +117,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	};
 
 	/** Opens the backing's file for handles that were opened from memory: without a name it can't be opened any more. */
-	const stayOpen = ({nodeid}: Named, generation: number): void => {
+	const stayOpen = ({nodeid}: FileAtName, generation: number): void => {
 		if (nodeid !== 0)
 			for (const fh of ctx.lateOpens.of(nodeid)) ctx.bindings.withHandle(fh, generation, () => 0);
 	};
@@ -128,7 +128,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 		if (checked < 0) return checked;
 		ctx.removed = null;
 		let isOfKilled = guard.isRepeated();
-		let tried: Named | undefined = isOfKilled ? knownBefore(parent, name) : undefined;
+		let tried: FileAtName | undefined = isOfKilled ? knownBefore(parent, name) : undefined;
 		return guard.mutate<number>(
 			generation =>
 				nodes.inDirectory(parent, generation, directory => {
@@ -163,7 +163,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 		);
 	};
 
-	const renameBetween = (from: Place, to: Place, flags: number): number => {
+	const renameBetween = (from: Dentry, to: Dentry, flags: number): number => {
 		let isOfKilled = guard.isRepeated();
 		let tried: Tried | undefined = isOfKilled
 			? {source: knownBefore(from.parent, from.name), target: knownBefore(to.parent, to.name)}
@@ -182,7 +182,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				nodes.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
 			);
 		/** For updating the inode table the private mount's cached attributes will do: the kernel has usually just looked the names up. */
-		const nameOf = (directory: number, {parent, name}: Place, anew: boolean): Named | number =>
+		const nameOf = (directory: number, {parent, name}: Dentry, anew: boolean): FileAtName | number =>
 			named(
 				anew ? nodes.nameAnew(directory, parent, name, ctx.statx) : statAt(directory, name, ctx.statx, true),
 			);
@@ -254,7 +254,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	};
 
 	/** Whether GlusterFS has restored a name that the file had lost by a rename. It does so only while it heals. (ADR-0062) */
-	const isBack = ({nodeid, statx}: Entry, place: Place): boolean => {
+	const isBack = ({nodeid, statx}: Entry, place: Dentry): boolean => {
 		if (nodeid === 0 || statx.readUInt32LE(STATX.nlink) <= 1) return false;
 		return guard.view().unhealed && ctx.left.has(statx.readBigUInt64LE(STATX.ino), place, guard.wholeAtS);
 	};

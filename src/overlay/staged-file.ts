@@ -37,7 +37,7 @@ const TRUNCATE = 0;
 const WRITE = 1;
 const APPEND = 2;
 
-export interface Change {
+export interface StagedWrite {
 	/** `truncate` sets the size to `offset`; `append` ignores it. */
 	readonly kind: 'truncate' | 'write' | 'append';
 	readonly offset: bigint;
@@ -184,10 +184,10 @@ export class StagedFile {
 	}
 
 	/** The changes that the file does not have yet, in order. Neighbours are joined: other nodes are to see them together. */
-	*changes(): Generator<Change> {
-		let run: Change[] = [];
+	*changes(): Generator<StagedWrite> {
+		let run: StagedWrite[] = [];
 		let bytes = 0;
-		const joined = (): Change => ({
+		const joined = (): StagedWrite => ({
 			...run[0]!,
 			data: Buffer.concat(run.map(({data}) => data)),
 			end: run.at(-1)!.end,
@@ -211,7 +211,7 @@ export class StagedFile {
 		if (run.length > 0) yield joined();
 	}
 
-	*#entries(): Generator<Change> {
+	*#entries(): Generator<StagedWrite> {
 		const header = Buffer.alloc(ENTRY_BYTES);
 		const log = this.#word(LOG) - 1;
 		for (let at = this.#word(LOG_DONE); at < this.#word(LOG_SIZE);) {
@@ -225,12 +225,12 @@ export class StagedFile {
 	}
 
 	/** Marks a change as made to the file: it must not be repeated, even if the next one fails. */
-	done({end}: Change): void {
+	done({end}: StagedWrite): void {
 		this.#cells[this.#at + LOG_DONE] = end;
 	}
 
 	/** Runs what makes a change to the file, and notes meanwhile that an append is under way. */
-	bringing({kind, end}: Change, bring: () => number): number {
+	bringing({kind, end}: StagedWrite, bring: () => number): number {
 		this.#cells[this.#at + APPENDING] = kind === 'append' ? end : 0;
 		const result = bring();
 		this.#cells[this.#at + APPENDING] = 0;
@@ -330,13 +330,13 @@ export class StagedFile {
 		return written < 0 ? written : written === base.length ? 0 : -ERRNO.ENOSPC;
 	}
 
-	#apply({kind, offset, data}: Omit<Change, 'end'>): number {
+	#apply({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
 		const fd = this.#word(CONTENT) - 1;
 		if (kind === 'truncate') return ftruncate(fd, offset);
 		return pwrite(fd, data, kind === 'append' ? this.size : offset);
 	}
 
-	#note({kind, offset, data}: Omit<Change, 'end'>): number {
+	#note({kind, offset, data}: Omit<StagedWrite, 'end'>): number {
 		const at = this.#word(LOG_SIZE);
 		const end = at + ENTRY_BYTES + data.length;
 		if (end > LOG_MAX_BYTES) return -ERRNO.EFBIG;

@@ -3,6 +3,7 @@ import {type Caller, type FilesystemOps} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {RENAME} from '../posix/names.ts';
 import {S_IFMT, S_IFREG} from './identity.ts';
+import {type Dentry} from './inode-layout.ts';
 import {type ValidationParts} from './with-validation.ts';
 
 /**
@@ -10,11 +11,6 @@ import {type ValidationParts} from './with-validation.ts';
  * error, but the directory moves all the same.
  */
 const MOVE_CHECKED_MS = 4000;
-
-interface Named {
-	readonly parent: number;
-	readonly name: Buffer;
-}
 
 export const validatedNames = (
 	ops: FilesystemOps,
@@ -33,7 +29,7 @@ export const validatedNames = (
 	 * @param endMs by performance.now()
 	 * @returns 0 or a negative errno; -EXDEV when a directory takes longer, so mv(1) copies it file by file
 	 */
-	const checkMove = (caller: Caller, from: Named, to: Named, endMs: number): number => {
+	const checkMove = (caller: Caller, from: Dentry, to: Dentry, endMs: number): number => {
 		const target = committing.pathOf({nodeid: to.parent, name: to.name});
 		if (target === null) return 0;
 		const pathAt = (suffix: Buffer): Buffer => Buffer.concat([target, suffix]);
@@ -50,7 +46,7 @@ export const validatedNames = (
 	};
 
 	/** Stages the writes to the file at a name if its new path is validated. */
-	const armAt = ({parent, name}: Named, to: Named, caller: Caller): void => {
+	const armAt = ({parent, name}: Dentry, to: Dentry, caller: Caller): void => {
 		if (committing.matched({nodeid: to.parent, name: to.name}) === undefined) return;
 		const entry = ops.lookup(caller, parent, name);
 		if (typeof entry === 'number' || entry.nodeid === 0) return;

@@ -11,7 +11,7 @@ import {O} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
 import {RENAME} from '../posix/names.ts';
 import {type Freshness} from './freshness.ts';
-import {type Place} from './inode-layout.ts';
+import {type Dentry} from './inode-layout.ts';
 import {type Recorder} from './recorder.ts';
 
 const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
@@ -31,7 +31,7 @@ export interface Listeners {
 	/** Inode number on the servers. */
 	readonly inoOf: (nodeid: number) => bigint;
 	/** A name of the file; undefined when this node knows none. */
-	readonly placeOf: (nodeid: number) => Place | undefined;
+	readonly placeOf: (nodeid: number) => Dentry | undefined;
 	/** Attributes of the file that `unlink` or `rmdir` has just removed; null: nothing was there, or the file has another name. */
 	readonly stateRemoved: () => FileState | null;
 	/** Whether a server may be away, or has to be healed. */
@@ -54,7 +54,7 @@ const settingOf = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => 
 };
 
 /** What the operations below tell the listeners. */
-class Changes {
+class ChangeNotifier {
 	readonly #l: Listeners;
 
 	constructor(listeners: Listeners) {
@@ -169,7 +169,7 @@ class Changes {
 	}
 }
 
-const names = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps> => ({
+const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	lookup: (...request) => changes.answered(ops.lookup(...request)),
 	mkdir: (caller, parent, name, ...rest) =>
 		changes.made(caller, 'mkdir', [parent, name], true, () => ops.mkdir(caller, parent, name, ...rest)),
@@ -205,7 +205,7 @@ const names = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps> => 
 	},
 });
 
-const contents = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps> => ({
+const contents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	open(caller, nodeid, flags, killSuidgid) {
 		const result = ops.open(caller, nodeid, flags, killSuidgid);
 		const isTruncated = (flags & O.TRUNC) !== 0;
@@ -237,7 +237,7 @@ const contents = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps> 
 	},
 });
 
-const attributes = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps> => ({
+const attributes = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	setattr: (caller, nodeid, change) =>
 		changes.attributes(caller, settingOf(change), nodeid, ops.setattr(caller, nodeid, change)),
 	setxattr: (caller, nodeid, ...rest) =>
@@ -248,6 +248,6 @@ const attributes = (ops: FilesystemOps, changes: Changes): Partial<FilesystemOps
 
 /** The operations, each of which tells the listeners what it has changed. A file without a name (O_TMPFILE) counts when it gets one. */
 export const withChanges = (ops: FilesystemOps, listeners: Listeners): FilesystemOps => {
-	const changes = new Changes(listeners);
+	const changes = new ChangeNotifier(listeners);
 	return {...ops, ...names(ops, changes), ...contents(ops, changes), ...attributes(ops, changes)};
 };

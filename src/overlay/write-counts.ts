@@ -17,13 +17,13 @@ const OPEN_HANDLE_MS = 5000;
 export const createWriteCounts = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
-interface Caller {
+interface WritingProcess {
 	readonly uid: number;
 	readonly pid: number;
 }
 
 /** The caller is that of the first write: another process may close the handle. */
-export interface Writes extends Caller {
+export interface Writes extends WritingProcess {
 	readonly count: number;
 	readonly bytes: number;
 }
@@ -38,7 +38,7 @@ export class WriteCounts {
 	}
 
 	/** @returns whether a record is due although the handle is still open */
-	add(fh: number, bytes: number, caller: Caller): boolean {
+	add(fh: number, bytes: number, caller: WritingProcess): boolean {
 		const at = (fh & SLOT_MASK) * WORDS;
 		const words = this.#words;
 		Atomics.add(this.#bytes, at / 2 + BYTES_64, BigInt(bytes));
@@ -52,7 +52,7 @@ export class WriteCounts {
 		return false;
 	}
 
-	#begin(at: number, {uid, pid}: Caller): void {
+	#begin(at: number, {uid, pid}: WritingProcess): void {
 		Atomics.store(this.#words, at + UID, uid | 0);
 		Atomics.store(this.#words, at + PID, pid);
 		Atomics.store(this.#words, at + SINCE, steadyMs());

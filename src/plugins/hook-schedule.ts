@@ -7,14 +7,14 @@ import {matcherOf, patternsOfDirectories} from '../globs.ts';
 /** By path (bytes in latin1, from the root): a text that changes when the file does. */
 export type Stamps = ReadonlyMap<string, string>;
 
-interface TreeEntry {
+interface StampedName {
 	readonly name: Uint8Array;
 	readonly isDirectory: boolean;
 	readonly stamp: string;
 }
 
 /** The content of a directory; null when it does not exist. Rejects when it can't be read. */
-export type ListDirectory = (path: Uint8Array) => Promise<readonly TreeEntry[] | null>;
+export type ListDirectory = (path: Uint8Array) => Promise<readonly StampedName[] | null>;
 
 /** Patterns that match more files are a mistake. */
 const LOOK_MAX_FILES = 65_536;

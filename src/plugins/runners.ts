@@ -13,7 +13,7 @@ export interface ValidatorJob {
 	readonly root: string;
 }
 
-export type Outcome =
+export type ValidatorOutcome =
 	| {readonly kind: 'accepted'}
 	/** The validator has refused the content. */
 	| {readonly kind: 'refused'; readonly message: string}
@@ -26,7 +26,7 @@ export interface Runner {
 	/** @returns the patterns of the paths that it checks, or why it can't be used */
 	load(): Promise<readonly string[] | {readonly problem: string}>;
 	/** Runs one job after the other. Never rejects; ends soon after the limit, whatever the validator does. */
-	run(job: ValidatorJob, limitMs: number): Promise<Outcome>;
+	run(job: ValidatorJob, limitMs: number): Promise<ValidatorOutcome>;
 	prepare(): void;
 	end(): void;
 }
@@ -71,7 +71,7 @@ export class CommandRunner implements Runner {
 		return {problem: `${patterns.problem}: a line '# hekafs-paths: PATTERN...' in its head says which`};
 	}
 
-	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<Outcome> {
+	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<ValidatorOutcome> {
 		const env = {HEKAFS_PATH: path, HEKAFS_ROOT: root};
 		const process = confine([this.#plugin.file, path], {env, input: content});
 		this.#process = process;
@@ -135,7 +135,7 @@ export class ModuleRunner implements Runner {
 		return 'problem' in started ? started : started.patterns;
 	}
 
-	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<Outcome> {
+	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<ValidatorOutcome> {
 		const started = await this.#start();
 		if ('problem' in started) return {kind: 'failed', message: started.problem};
 		const {process} = started;
@@ -162,7 +162,7 @@ export class ModuleRunner implements Runner {
 		this.#hear({problem: 'it was ended'});
 	}
 
-	#failed(message: string): Outcome {
+	#failed(message: string): ValidatorOutcome {
 		this.end();
 		return {kind: 'failed', message};
 	}

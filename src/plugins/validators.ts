@@ -1,7 +1,13 @@
 /** The validators of a folder: loaded, replaced when their files change, and asked about contents. */
 import {matcherOf} from '../globs.ts';
 import {type Folder, type PluginFile, type PluginProblem, readFolder} from './folder.ts';
-import {CommandRunner, ModuleRunner, type Outcome, type Runner, type ValidatorJob} from './runners.ts';
+import {
+	CommandRunner,
+	ModuleRunner,
+	type ValidatorOutcome,
+	type Runner,
+	type ValidatorJob,
+} from './runners.ts';
 
 /** How many contents wait for a validator at most, and for how long. */
 const QUEUE_MAX = 128;
@@ -14,9 +20,9 @@ const LONGEST_REST_MS = 30_000;
 export const restAfterFailures = (failures: number): number =>
 	failures < 2 ? 0 : Math.min(LONGEST_REST_MS, FIRST_REST_MS * 2 ** (failures - 2));
 
-interface Waiting {
+interface QueuedJob {
 	readonly job: ValidatorJob;
-	readonly resolve: (outcome: Outcome) => void;
+	readonly resolve: (outcome: ValidatorOutcome) => void;
 	readonly timer: NodeJS.Timeout;
 }
 
@@ -36,7 +42,7 @@ export class Validator {
 	readonly matches: (path: string) => boolean;
 	readonly #runner: Runner;
 	readonly #limitMs: number;
-	readonly #queue: Waiting[] = [];
+	readonly #queue: QueuedJob[] = [];
 	#busy = false;
 	#ended = false;
 	#failures = 0;
@@ -50,14 +56,14 @@ export class Validator {
 		this.#limitMs = limitMs;
 	}
 
-	async check(job: ValidatorJob): Promise<Outcome> {
-		const outcome = await new Promise<Outcome>(resolve => {
+	async check(job: ValidatorJob): Promise<ValidatorOutcome> {
+		const outcome = await new Promise<ValidatorOutcome>(resolve => {
 			if (this.#queue.length >= QUEUE_MAX) {
 				resolve({kind: 'failed', message: `${QUEUE_MAX} other files wait for it`});
 				return;
 			}
 			const timer = setTimeout(() => this.#giveUp(waiting), WAIT_MAX_MS);
-			const waiting: Waiting = {job, resolve, timer};
+			const waiting: QueuedJob = {job, resolve, timer};
 			this.#queue.push(waiting);
 			void this.#serve();
 		});
@@ -76,7 +82,7 @@ export class Validator {
 		}
 	}
 
-	#giveUp(waiting: Waiting): void {
+	#giveUp(waiting: QueuedJob): void {
 		const at = this.#queue.indexOf(waiting);
 		if (at >= 0) this.#queue.splice(at, 1);
 		waiting.resolve({kind: 'failed', message: `it had other files to look at for ${WAIT_MAX_MS / 1000} s`});
@@ -92,7 +98,7 @@ export class Validator {
 		this.#busy = false;
 	}
 
-	async #run(job: ValidatorJob): Promise<Outcome> {
+	async #run(job: ValidatorJob): Promise<ValidatorOutcome> {
 		const restMs = this.#retryAtMs - performance.now();
 		if (restMs > 0) {
 			const seconds = Math.ceil(restMs / 1000);
@@ -126,7 +132,7 @@ interface ValidatorsOptions {
 }
 
 /** Why a content is refused. */
-interface Refusal {
+interface ContentRefusal {
 	readonly validator: string;
 	readonly message: string;
 }
@@ -192,7 +198,7 @@ export class Validators {
 	 * Asks all validators that look at this path, at the same time.
 	 * @returns the first refusal; undefined: the content may be the file's
 	 */
-	async check(path: string, content: Uint8Array, root: string): Promise<Refusal | undefined> {
+	async check(path: string, content: Uint8Array, root: string): Promise<ContentRefusal | undefined> {
 		const asked = this.all.filter(validator => validator.matches(path));
 		const outcomes = await Promise.all(
 			asked.map(async validator => ({validator, outcome: await validator.check({path, content, root})})),

@@ -40,13 +40,13 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
 );
 
 /** The stack of the anchor, and the mutex for which it waits. */
-interface Place {
+interface AnchorMemory {
 	readonly stack: bigint;
 	readonly mutex: bigint;
 }
-let place: Place | undefined;
+let place: AnchorMemory | undefined;
 
-const prepare = (): Place => {
+const prepare = (): AnchorMemory => {
 	const block = nativeMemory(STACK_BYTES + MUTEX_BYTES);
 	block.memory.fill(0, STACK_BYTES);
 	const mutex = block.address + BigInt(STACK_BYTES);

@@ -32,7 +32,7 @@ const sysMadvise = bind<(address: bigint, length: bigint, advice: number) => num
 /** asm-generic/mman-common.h */
 const MADV_DONTNEED = 4;
 
-interface Range {
+interface MemoryRange {
 	readonly start: bigint;
 	readonly length: bigint;
 }
@@ -43,9 +43,9 @@ const MAPPING = /^(?<from>[\da-f]+)-(?<to>[\da-f]+) (?<access>\S+) \S+ \S+ \S+ *
  * Mapped files that were not written to, so the kernel can read them again. Debian's Node has its code in libraries. Pure.
  * @param smaps text of /proc/PID/smaps (Documentation/filesystems/proc.rst)
  */
-export const unchangedPartsOf = (smaps: string): readonly Range[] => {
-	const found: Range[] = [];
-	let range: Range | undefined;
+export const unchangedPartsOf = (smaps: string): readonly MemoryRange[] => {
+	const found: MemoryRange[] = [];
+	let range: MemoryRange | undefined;
 	for (const line of smaps.split('\n')) {
 		const mapping = MAPPING.exec(line)?.groups;
 		if (mapping !== undefined) {

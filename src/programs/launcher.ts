@@ -19,7 +19,7 @@ const END_MS = 500;
 const AGAIN_MS = 500;
 const LOST = 'the process that starts programs was ended';
 
-interface Waiting {
+interface PendingCommand {
 	readonly resolve: (result: CommandResult) => void;
 	readonly reject: (error: Error) => void;
 }
@@ -30,7 +30,7 @@ interface Listening {
 }
 
 export class Launcher implements Disposable {
-	readonly #waiting = new Map<number, Waiting>();
+	readonly #waiting = new Map<number, PendingCommand>();
 	readonly #confined = new Map<number, Listening>();
 	#child: ChildProcess | undefined;
 	#guarded: Guarded | undefined;

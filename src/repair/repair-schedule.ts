@@ -7,7 +7,7 @@ import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {sleep} from '../heal/ports.ts';
 import {
-	type Finding,
+	type ConflictPlan,
 	NOTHING,
 	repairFailed,
 	type RepairPort,
@@ -111,7 +111,7 @@ export class RepairSchedule {
 	 * another node has the lock.
 	 * @throws HekafsError HEKAFS_BUSY when a choice could not be carried out
 	 */
-	async now(wanted: NodeUuid | undefined): Promise<readonly Finding[]> {
+	async now(wanted: NodeUuid | undefined): Promise<readonly ConflictPlan[]> {
 		const {ports} = this.#o.node;
 		const deadline = ports.now() + CHOICE_LIMIT_MS;
 		for (;;) {
@@ -219,7 +219,7 @@ export class RepairSchedule {
 	}
 
 	/** @returns undefined when another node has the lock */
-	async #run(set: ServerSet, wanted: NodeUuid | undefined): Promise<readonly Finding[] | undefined> {
+	async #run(set: ServerSet, wanted: NodeUuid | undefined): Promise<readonly ConflictPlan[] | undefined> {
 		const halfMade = await this.#mendHalfMade();
 		const result = await this.#inTurn(async () => this.#repair.run(set, wanted));
 		const {findings, links} = result ?? NOTHING;

@@ -19,7 +19,7 @@ import {CopyVersions, type KnownBy} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type Staging} from './quarantine.ts';
-import {type Loser, type RepairPort, type SingleBricks, type Told} from './split-brain-repair.ts';
+import {type Loser, type RepairPort, type SingleBricks, type CopyHistories} from './split-brain-repair.ts';
 import {
 	type ChangelogStep,
 	isDirectory,
@@ -154,7 +154,9 @@ class MountedBricks implements SingleBricks {
 	}
 
 	/** Reads the journals on all bricks, since those of one may be what is out of date. */
-	async told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<Told> {
+	async told(
+		found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>,
+	): Promise<CopyHistories> {
 		const wanted = new Map(found.map(({copy, by}) => [copy, {state: this.#states.get(copy)!, by}] as const));
 		const versions = new CopyVersions(wanted);
 		const names = new FormerNames(found.map(({copy}) => copy.ino));

@@ -39,7 +39,7 @@ export interface Loser {
 	readonly winnerVersion: VersionVector | undefined;
 }
 
-export interface Told {
+export interface CopyHistories {
 	readonly versions: ReadonlyMap<ServerCopy, VersionVector>;
 	/** The name that a file had before it was renamed to this path. */
 	formerName(copy: ServerCopy, path: string): string | undefined;
@@ -59,7 +59,7 @@ export interface SingleBricks extends AsyncDisposable {
 	/** Names in a directory that lead to different files on different servers. */
 	contradictions(path: string): Promise<readonly string[]>;
 	/** What the journals of all nodes say about copies. */
-	told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<Told>;
+	told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<CopyHistories>;
 	/** Puts a copy into the quarantine. It is on the disk when this resolves. */
 	keep(loser: Loser): Promise<void>;
 	setChangelog(path: string, step: ChangelogStep): Promise<void>;
@@ -80,7 +80,7 @@ export interface RepairPort {
 }
 
 /** A contradiction, and how it is resolved. */
-export interface Finding {
+export interface ConflictPlan {
 	readonly path: string;
 	readonly conflict: Conflict;
 	/** The copies of all servers that have one. */
@@ -96,15 +96,15 @@ interface UnmadeLink {
 }
 
 export interface Repaired {
-	readonly findings: readonly Finding[];
+	readonly findings: readonly ConflictPlan[];
 	/** How many symbolic links GlusterFS can make now. */
 	readonly links: number;
 }
 
 interface Decided {
-	readonly findings: readonly Finding[];
+	readonly findings: readonly ConflictPlan[];
 	readonly links: readonly UnmadeLink[];
-	readonly told: Told;
+	readonly told: CopyHistories;
 }
 
 export const NOTHING: Repaired = {findings: [], links: 0};
@@ -132,7 +132,7 @@ const isOfName = ({kind}: Conflict): boolean => kind === 'type' || kind === 'gfi
 const isMachinery = (path: string): boolean => path.startsWith('.glusterfs');
 
 /** How many files are in which kind of split brain. No names: everybody may read the reasons. */
-const summaryOf = (findings: readonly Finding[]): string => {
+const summaryOf = (findings: readonly ConflictPlan[]): string => {
 	const counts = new Map<string, number>();
 	for (const {conflict} of findings) counts.set(conflict.kind, (counts.get(conflict.kind) ?? 0) + 1);
 	return [...counts].map(([kind, count]) => `${count} of ${kind}`).join(', ');
@@ -146,8 +146,8 @@ const contradictionsAt = async (
 	bricks: SingleBricks,
 	paths: readonly string[],
 	names: ReadonlySet<string>,
-): Promise<{found: ReadonlyArray<Omit<Finding, 'resolution'>>; links: readonly UnmadeLink[]}> => {
-	const found: Array<Omit<Finding, 'resolution'>> = [];
+): Promise<{found: ReadonlyArray<Omit<ConflictPlan, 'resolution'>>; links: readonly UnmadeLink[]}> => {
+	const found: Array<Omit<ConflictPlan, 'resolution'>> = [];
 	const links: UnmadeLink[] = [];
 	const look = async (path: string, isName: boolean): Promise<void> => {
 		// A directory that loses goes with everything in it.
@@ -184,7 +184,7 @@ export class SplitBrainRepair {
 	 * Looks and decides; changes nothing.
 	 * @param wanted the server whose copies the admin wants to keep where versions can't decide
 	 */
-	async findings(set: ServerSet, wanted?: NodeUuid): Promise<readonly Finding[]> {
+	async findings(set: ServerSet, wanted?: NodeUuid): Promise<readonly ConflictPlan[]> {
 		const paths = await this.#o.port.unhealed(set);
 		if (paths.length === 0 && this.#o.node.contradictory.size === 0) return [];
 		await using bricks = await this.#o.port.open(set);
@@ -256,7 +256,7 @@ export class SplitBrainRepair {
 	}
 
 	/** Reports in `reason` what is being repaired, until nothing is left, and what waits for the admin. */
-	#tell(findings: readonly Finding[]): void {
+	#tell(findings: readonly ConflictPlan[]): void {
 		const {node} = this.#o;
 		if (findings.length === 0) {
 			node.problems.delete('split-brain');
@@ -292,9 +292,9 @@ export class SplitBrainRepair {
 
 	async #resolve(
 		bricks: SingleBricks,
-		{path, copies, conflict}: Finding,
+		{path, copies, conflict}: ConflictPlan,
 		resolution: Resolution,
-		told: Told,
+		told: CopyHistories,
 	): Promise<void> {
 		const {winner, losers} = resolution;
 		// P7: the losing version is kept before anything is changed.

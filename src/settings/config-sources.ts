@@ -124,7 +124,7 @@ const keyOf = (option: Option): string => option.name();
 /** `write-wait` is HEKAFS_WRITE_WAIT. */
 const variableOf = (key: string): string => `${ENVIRONMENT_PREFIX}${key.toUpperCase().replaceAll('-', '_')}`;
 
-interface Given {
+interface GivenSetting {
 	readonly option: Option;
 	readonly text: string;
 	readonly origin: string;
@@ -132,7 +132,7 @@ interface Given {
 }
 
 /** The value, or a sentence that says what is allowed. Relative paths are refused, since hekafsd may be started from another directory. */
-const parseGiven = ({option, text}: Given): {readonly value: unknown} | {readonly problem: string} => {
+const parseGiven = ({option, text}: GivenSetting): {readonly value: unknown} | {readonly problem: string} => {
 	if (option.parseArg === parsePath && !text.startsWith('/'))
 		return {problem: 'An absolute path is expected.'};
 	try {
@@ -149,12 +149,16 @@ const suggestion = (name: string, candidates: readonly string[]): string => {
 };
 
 /** Entries of the file by option. Problems are added to the list. */
-const fromFile = (program: Command, environment: NodeJS.ProcessEnv, problems: string[]): readonly Given[] => {
+const fromFile = (
+	program: Command,
+	environment: NodeJS.ProcessEnv,
+	problems: string[],
+): readonly GivenSetting[] => {
 	const options = new Map(settable(program).map(option => [keyOf(option), option]));
 	const {file, required} = configFileOf(program.opts<{config?: string}>().config, environment);
 	const read = readConfigFile(file, required);
 	problems.push(...read.problems.map(({line, text}) => `${file}:${line}: ${text}`));
-	return read.entries.flatMap(({key, value, line}): Given[] => {
+	return read.entries.flatMap(({key, value, line}): GivenSetting[] => {
 		const option = options.get(key);
 		if (option !== undefined) return [{option, text: value, origin: `${file}:${line}`, source: 'config'}];
 		problems.push(`${file}:${line}: unknown key '${key}'${suggestion(key, [...options.keys()])}`);
@@ -167,7 +171,7 @@ const fromEnvironment = (
 	program: Command,
 	environment: NodeJS.ProcessEnv,
 	problems: string[],
-): readonly Given[] => {
+): readonly GivenSetting[] => {
 	const options = new Map(settable(program).map(option => [variableOf(keyOf(option)), option]));
 	const known = [CONFIG_FILE_VARIABLE, ...options.keys()];
 	for (const name of Object.keys(environment)) {
@@ -176,7 +180,7 @@ const fromEnvironment = (
 		if (meant !== undefined)
 			problems.push(`unknown variable ${name} in the environment; did you mean ${meant}?`);
 	}
-	return [...options].flatMap(([name, option]): Given[] => {
+	return [...options].flatMap(([name, option]): GivenSetting[] => {
 		const text = environment[name] ?? '';
 		return text === '' ? [] : [{option, text, origin: name, source: 'env'}];
 	});

@@ -186,7 +186,7 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 	return config;
 };
 
-interface Settings {
+interface DaemonSettings {
 	readonly config: DaemonConfig;
 	/** What `--check-config` shows. */
 	readonly settings: readonly Setting[];
@@ -199,7 +199,7 @@ interface Settings {
  * prints and ends the process.
  * @throws HekafsError HEKAFS_USAGE naming flag (or file and line, or variable), value and what is allowed
  */
-export const readSettings = (args: readonly string[], environment: NodeJS.ProcessEnv): Settings => {
+export const readSettings = (args: readonly string[], environment: NodeJS.ProcessEnv): DaemonSettings => {
 	const program = daemonCommand()
 		.exitOverride()
 		.configureOutput({outputError: () => undefined});

@@ -3,7 +3,7 @@ import {mkdtemp, rm} from 'node:fs/promises';
 import {connect} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {type Control, type ControlContext} from '../../src/http/control.ts';
+import {type ControlOperations, type ControlContext} from '../../src/http/control.ts';
 import {type PeerRequests} from '../../src/http/peer-requests.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/http/server.ts';
 import {FIRST_EPOCH, parseFilesystemId, parseNodeUuid, type Generation} from '../../src/membership/ids.ts';
@@ -57,7 +57,7 @@ export interface Call {
 export const recordingControl = (
 	calls: Call[],
 	answer: (name: string, context: ControlContext) => Promise<void> = async () => Promise.resolve(),
-): Control => {
+): ControlOperations => {
 	const act = async (name: string, request: unknown, context: ControlContext): Promise<{text: string}> => {
 		calls.push({name, request});
 		await answer(name, context);

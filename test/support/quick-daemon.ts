@@ -21,7 +21,7 @@ import {
 	afterAccepts,
 	afterPromises,
 	ballotAbove,
-	type Outcome,
+	type VoteOutcome,
 	vote,
 	type Word,
 } from '../../src/membership/vote.ts';
@@ -88,7 +88,7 @@ const observe = (world: QuickWorld, node: QuickNode): ClusterObservation => {
 };
 
 /** One round of settling: the word that was decided; undefined while it can't be. */
-function* round(world: QuickWorld, node: QuickNode, change: SetChange, promised: number): Run<Outcome> {
+function* round(world: QuickWorld, node: QuickNode, change: SetChange, promised: number): Run<VoteOutcome> {
 	const ballot = ballotAbove(promised, change, node.uuid);
 	const servers = serversOf(change.from);
 	const promises = yield* ask(world, node, change, {kind: 'promise', ballot}, servers);

@@ -5,7 +5,12 @@ import {areHealthy, type Knowledge, setsIn} from '../../src/heal/knowledge.ts';
 import {Loop} from '../../src/heal/loop.ts';
 import {Node} from '../../src/heal/node.ts';
 import {PeerHandler} from '../../src/heal/peer-handler.ts';
-import {type GenerationMount, type PeerRequest, type Question, type Told} from '../../src/heal/ports.ts';
+import {
+	type GenerationMount,
+	type PeerRequest,
+	type Question,
+	type PeerResult,
+} from '../../src/heal/ports.ts';
 import {HekafsError} from '../../src/errors.ts';
 import {makeReport} from '../../src/http/reporter.ts';
 import {type SetChange} from '../../src/membership/change.ts';
@@ -109,7 +114,7 @@ export class Daemon {
 				copies: () => ({isChecked: true, copy: undefined, problem: undefined, complete: false}),
 			},
 			peers: {
-				post: async (peer, request, secret) => (await this.#post(peer, request, secret)) as Told,
+				post: async (peer, request, secret) => (await this.#post(peer, request, secret)) as PeerResult,
 				ask: async (peer, change, question, secret) =>
 					(await this.#post(peer, {kind: 'change', change, question}, secret)) as Answer,
 				blames: async (peer, change, among, secret) => {

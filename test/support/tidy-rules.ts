@@ -1,4 +1,4 @@
-/** Rules that no linter knows, on the truth of what texts name. Each takes one file and returns violations as sentences. */
+/** Rules that no linter knows, on names. Each takes one file and returns violations as sentences. */
 
 export interface SourceFile {
 	/** Relative to the repository, with slashes. */
@@ -45,3 +45,17 @@ export const missingInComments =
 			.filter(name => !paths.some(known => known === name || known.endsWith(`/${name}`)))
 			.map(name => `${path}: a comment names ${name}, which does not exist`);
 	};
+
+const TYPE = /^(?:export )?(?:abstract )?(?:class|interface|type) (\w+)/gm;
+const typesOf = ({text}: SourceFile): string[] => [...text.matchAll(TYPE)].map(match => match[1]!);
+
+/** Types whose name another of `files` gives to a type, too. A search for a name is to find one thing. */
+export const sharedTypeNames = (files: readonly SourceFile[]): Rule => {
+	const all = files.flatMap(file => typesOf(file).map(name => ({name, path: file.path})));
+	return file =>
+		typesOf(file).flatMap(name =>
+			all
+				.filter(other => other.name === name && other.path !== file.path)
+				.map(other => `${file.path}: ${other.path} has a type ${name}, too`),
+		);
+};

@@ -1,4 +1,4 @@
-/** What no linter checks: that each file says what it is for, and that texts name only what exists. Each rule is tried on a planted violation. */
+/** What no linter checks: that each file says what it is for, that texts name only what exists, and that a name means one type. Each rule is tried on a planted violation. */
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join, relative} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -9,6 +9,7 @@ import {
 	missingOpening,
 	missingPaths,
 	type Rule,
+	sharedTypeNames,
 	type SourceFile,
 } from '../support/tidy-rules.ts';
 
@@ -30,6 +31,7 @@ const texts = [
 	...atTop.map(path => ({path, text: readFileSync(join(root, path), 'utf8')})),
 ];
 const documents = texts.filter(({path}) => path.endsWith('.md') || path.startsWith('src/'));
+const product = sources.filter(({path}) => path.startsWith('src/'));
 
 test('there is something to check', t => {
 	for (const path of [
@@ -46,6 +48,7 @@ test('there is something to check', t => {
 
 const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
 	['each file opens with a sentence on its job', missingOpening, sources],
+	['no two types of the product have the same name', sharedTypeNames(product), product],
 	['no text names a path of one machine', machinePaths, texts],
 	[
 		'files that comments name exist',
@@ -65,6 +68,7 @@ for (const [title, rule, files] of RULES) {
 const home = ['', 'home', 'somebody', 'clone'].join('/');
 const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
 	['an opening that is missing', missingOpening, 'src/heal/a.ts', "import {b} from './b.ts';"],
+	['a name that is taken', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
 	['a home directory', machinePaths, 'docs/a.md', `cd ${home}`],
 	['a file that is gone', missingPaths(() => false), 'docs/a.md', 'see `src/heal/gone.ts:12`'],
 	[

@@ -42,13 +42,13 @@ export const markup = (texts: TemplateStringsArray, ...parts: readonly HtmlPart[
 
 const NOTHING = new Html('');
 
-interface Look {
+interface HealthDisplay {
 	readonly mark: string;
 	readonly title: string;
 	readonly more: string;
 }
 
-const HEALTH: Readonly<Record<StatusReport['health'], Look>> = {
+const HEALTH: Readonly<Record<StatusReport['health'], HealthDisplay>> = {
 	healthy: {
 		mark: '✓',
 		title: 'Healthy',
@@ -58,13 +58,13 @@ const HEALTH: Readonly<Record<StatusReport['health'], Look>> = {
 	refusing: {mark: '✕', title: 'Writes are refused', more: 'No file can be changed.'},
 };
 
-const SWITCHING: Look = {
+const SWITCHING: HealthDisplay = {
 	mark: '…',
 	title: 'Writes wait',
 	more: 'For a change or a repair, which takes seconds as a rule.',
 };
 
-const looksOf = ({health, gate}: StatusReport): Look =>
+const looksOf = ({health, gate}: StatusReport): HealthDisplay =>
 	gate.state === 'switching' ? SWITCHING : HEALTH[health];
 
 /** `2026-01-02T03:04:05.678Z` as `2026-01-02 03:04:05 UTC`. */

@@ -34,9 +34,9 @@ export type PageChanges = (typeof PAGE_CHANGES)[number];
 /** Changes shown. */
 const CHANGES_MAX = 12;
 
-type Changed = Extract<LogLine, {kind: 'record'}>;
+type ChangeLine = Extract<LogLine, {kind: 'record'}>;
 
-const changeOf = ({timeMs, node, record}: Changed, withNames: boolean): PageChange => {
+const changeOf = ({timeMs, node, record}: ChangeLine, withNames: boolean): PageChange => {
 	const {operation, path, to, uid, command} = record;
 	if (!withNames) return {timeMs, node, operation};
 	const from = path === null ? '(no name)' : pathText(path);
@@ -64,7 +64,7 @@ export interface PageSourceOptions {
 export class PageSource {
 	readonly #o: PageSourceOptions;
 	/** Newest first, not converted yet: there may be thousands in a second, and most are never shown. */
-	readonly #changes: Changed[] = [];
+	readonly #changes: ChangeLine[] = [];
 	#healsPeak = 0;
 
 	constructor(options: PageSourceOptions) {

@@ -1,8 +1,8 @@
 /** The pure parts of backup and restore: names of archives, what an archive may hold, what a restore changes. */
 import test from 'ava';
 import {compressionOf, membersProblems} from '../../../src/backup/archive.ts';
-import {type Found, planRestore, type Tree} from '../../../src/backup/restore-plan.ts';
-import {differing, innermost, type Kind} from '../../../src/backup/tree-look.ts';
+import {type DigestedFile, planRestore, type Tree} from '../../../src/backup/restore-plan.ts';
+import {differing, innermost, type FileKind} from '../../../src/backup/tree-look.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 test('the name of an archive tells how it is compressed, and a version of a file is none', t => {
@@ -53,7 +53,7 @@ test('members that lead out of the tree, into .hekafs, or are no files are named
 	}
 });
 
-const entry = (ino: number, over: Partial<Found> = {}): Found => ({
+const entry = (ino: number, over: Partial<DigestedFile> = {}): DigestedFile => ({
 	kind: 'file',
 	mode: 0o644,
 	uid: 0,
@@ -65,9 +65,9 @@ const entry = (ino: number, over: Partial<Found> = {}): Found => ({
 	digest: 'x',
 	...over,
 });
-const directory = (ino: number, over: Partial<Found> = {}): Found =>
+const directory = (ino: number, over: Partial<DigestedFile> = {}): DigestedFile =>
 	entry(ino, {kind: 'directory', digest: 'd', ...over});
-const tree = (entries: Readonly<Record<string, Found>>): Tree =>
+const tree = (entries: Readonly<Record<string, DigestedFile>>): Tree =>
 	new Map(Object.entries({'': directory(1), ...entries}));
 
 const lines = (archive: Tree, now: Tree, remove = false): readonly string[] =>
@@ -88,7 +88,7 @@ test('what is the same stays, whatever differs is replaced, what is missing is m
 		{mtime: {sec: 2n, nsec: 5}},
 		{mtime: {sec: 1n, nsec: 6}},
 		{digest: 'y'},
-		{kind: 'symlink' as Kind},
+		{kind: 'symlink' as FileKind},
 	]) {
 		const now = tree({
 			'': directory(1, {mtime: {sec: 9n, nsec: 9}}),
@@ -135,7 +135,7 @@ test('hard links: the same names are the same file afterwards, and no others', t
 });
 
 test('two looks differ in what appeared, vanished or has another change time', t => {
-	const stamped = (ctime: number): Found => {
+	const stamped = (ctime: number): DigestedFile => {
 		const stamp = Buffer.alloc(STATX_SIZE);
 		stamp.writeUInt32LE(ctime, STATX.ctimeNsec);
 		return entry(1, {stamp});

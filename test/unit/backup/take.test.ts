@@ -14,7 +14,7 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {describeError} from '../../../src/errors.ts';
-import {type Taken, takeBackup} from '../../../src/backup/take.ts';
+import {type BackupResult, takeBackup} from '../../../src/backup/take.ts';
 
 const directoryOf = (t: ExecutionContext): string => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-take-'));
@@ -30,7 +30,7 @@ const take = async (
 		anyMoment = false,
 		progress = () => undefined,
 	}: {readonly anyMoment?: boolean; readonly progress?: () => void} = {},
-): Promise<Taken> =>
+): Promise<BackupResult> =>
 	takeBackup({
 		root: path.join(directory, 'tree'),
 		file: path.join(directory, name),

@@ -1,10 +1,10 @@
 /** How often the whole tree is compared with the copy. */
 import test from 'ava';
-import {Pace} from '../../../src/copy/follow.ts';
+import {ScanPace} from '../../../src/copy/follow.ts';
 
 /** @returns the rest after a look, in whole seconds */
 const restS = (passMs: number, nodes: number, earlier?: {ms: number; files: number}): number => {
-	const pace = new Pace(10_000);
+	const pace = new ScanPace(10_000);
 	if (earlier !== undefined) pace.passed(earlier.ms, earlier.files);
 	pace.passed(passMs, 200);
 	const nowMs = performance.now();

@@ -1,6 +1,6 @@
 import test from 'ava';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
-import {everybody, seeMembers, type Asking} from '../../../src/doctor/observe-members.ts';
+import {everybody, seeMembers, type MemberQuery} from '../../../src/doctor/observe-members.ts';
 import {listeningPorts, tryPorts, withReach} from '../../../src/doctor/observe-network.ts';
 import {HEALTHY, reportOf, seen} from '../../support/doctor-seen.ts';
 import {
@@ -14,7 +14,7 @@ import {
 	type HttpNode,
 } from '../../support/http-node.ts';
 
-const asking = (node: HttpNode, changes: Partial<Asking> = {}): Asking => ({
+const asking = (node: HttpNode, changes: Partial<MemberQuery> = {}): MemberQuery => ({
 	self: NODE_B,
 	set: null,
 	peerPort: node.port,

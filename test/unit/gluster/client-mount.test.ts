@@ -2,12 +2,12 @@ import test from 'ava';
 import fc from 'fast-check';
 import {
 	clientArguments,
-	type MountOptions,
+	type ClientMountOptions,
 	parsePendingCount,
 	parseReplicateState,
 } from '../../../src/gluster/client-mount.ts';
 
-const OPTIONS: MountOptions = {
+const OPTIONS: ClientMountOptions = {
 	volfile: '',
 	directory: '/run/hekafs/gen/1',
 	runDirectory: '/run/hekafs',

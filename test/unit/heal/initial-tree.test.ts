@@ -1,5 +1,5 @@
 import test from 'ava';
-import {initialTree, type TreeEntry} from '../../../src/heal/initial-tree.ts';
+import {initialTree, type InitialFile} from '../../../src/heal/initial-tree.ts';
 import {FS, serverOf, uuidOf} from '../../support/sets.ts';
 
 const tree = initialTree({
@@ -11,7 +11,7 @@ const tree = initialTree({
 		{uuid: uuidOf(2), addresses: ['h2', 'two.example']},
 	],
 });
-const entry = (path: string): TreeEntry | undefined => tree.find(e => e.path === path);
+const entry = (path: string): InitialFile | undefined => tree.find(e => e.path === path);
 
 test('each directory comes before its content, each path once', t => {
 	const seen = new Set<string>();

@@ -1,11 +1,11 @@
 import test from 'ava';
 import {holdsInitialTreeOnly, initialise} from '../../../src/heal/initialise.ts';
-import {initialTree, type TreeEntry} from '../../../src/heal/initial-tree.ts';
+import {initialTree, type InitialFile} from '../../../src/heal/initial-tree.ts';
 import {type Store} from '../../../src/heal/store.ts';
 import {FS, serverOf, uuidOf} from '../../support/sets.ts';
 import {atOnce, type Carry, memoryStore, MemoryTree} from '../../support/memory-store.ts';
 
-const TREE: readonly TreeEntry[] = [
+const TREE: readonly InitialFile[] = [
 	{kind: 'file', path: 'README', mode: 0o644, content: 'ours\n'},
 	{kind: 'file', path: 'format', mode: 0o644, content: '1\n'},
 	{kind: 'symlink', path: 'link', target: 'format'},
@@ -54,13 +54,13 @@ test('fills an empty filesystem, and is refused when there is anything', async t
 test('files of users are told from those that init has made', async t => {
 	const members = [{uuid: uuidOf(2), addresses: ['h2', 'alias']}];
 	const made = initialTree({filesystemId: FS, servers: [serverOf(1)], members});
-	const holdsTree = async (tree: readonly TreeEntry[]): Promise<boolean> => {
+	const holdsTree = async (tree: readonly InitialFile[]): Promise<boolean> => {
 		const store = storeOf(new MemoryTree());
 		await initialise(store, tree, 'first');
 		return holdsInitialTreeOnly(store);
 	};
-	const holds = async (...more: readonly TreeEntry[]): Promise<boolean> => holdsTree([...made, ...more]);
-	const fileOf = (path: string, content: string): TreeEntry => ({kind: 'file', path, mode: 0o644, content});
+	const holds = async (...more: readonly InitialFile[]): Promise<boolean> => holdsTree([...made, ...more]);
+	const fileOf = (path: string, content: string): InitialFile => ({kind: 'file', path, mode: 0o644, content});
 	t.true(await holdsInitialTreeOnly(storeOf(new MemoryTree())));
 	t.true(await holds());
 	t.false(await holds({kind: 'dir', path: 'tenants/acme', mode: 0o755}));
@@ -68,7 +68,7 @@ test('files of users are told from those that init has made', async t => {
 	t.false(await holds(fileOf(`nodes/${uuidOf(2)}/haproxy.cfg`, '')));
 	t.false(await holds(fileOf(`nodes/${uuidOf(2)}/bricks/one`, '')));
 	// As `init --from` fills it.
-	const nodes: TreeEntry = {kind: 'dir', path: 'nodes', mode: 0o755};
+	const nodes: InitialFile = {kind: 'dir', path: 'nodes', mode: 0o755};
 	t.true(await holdsTree([nodes]));
 	t.false(await holdsTree([nodes, {...nodes, path: 'nodes/h1'}, fileOf('nodes/h1/haproxy.cfg', 'global\n')]));
 	t.false(await holdsTree([fileOf('README', 'Our own configuration.\n')]));

@@ -1,18 +1,18 @@
 /** Records that are missing are noticed; those that come in another order are not missing. */
 import test from 'ava';
 import {Gaps} from '../../../src/journal/gaps.ts';
-import {type Entry} from '../../../src/journal/format.ts';
+import {type SegmentItem} from '../../../src/journal/format.ts';
 import {recordOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('a gap begins with the last record before it', t => {
 	const gaps = new Gaps();
 	const [one, other] = [uuidOf(1), uuidOf(2)];
-	const at = (counter: number): Entry => ({
+	const at = (counter: number): SegmentItem => ({
 		kind: 'record',
 		record: recordOf(counter, {timeMs: counter * 10}),
 	});
-	const header = (run: number, cleanly: boolean): Entry => ({
+	const header = (run: number, cleanly: boolean): SegmentItem => ({
 		kind: 'header',
 		header: {node: one, run, first: 0, cleanly},
 	});

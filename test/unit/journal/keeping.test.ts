@@ -14,7 +14,7 @@ import {
 } from '../../../src/journal/log.ts';
 import {
 	encodeRecord,
-	type Entry,
+	type SegmentItem,
 	journalOf,
 	type JournalRecord,
 	type Operation,
@@ -52,8 +52,8 @@ const keeperOn = (
 	return {keeper, push, written, problems, place};
 };
 
-const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, Entry[]>> => {
-	const entries = new Map<NodeUuid, Entry[]>();
+const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, SegmentItem[]>> => {
+	const entries = new Map<NodeUuid, SegmentItem[]>();
 	const follower = new JournalFollower({
 		files: () => files,
 		onlyOnce: () => false,
@@ -63,7 +63,7 @@ const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, Entry[]>> =>
 	return entries;
 };
 
-const countersIn = (entries: readonly Entry[] = []): number[] =>
+const countersIn = (entries: readonly SegmentItem[] = []): number[] =>
 	entries.flatMap(entry => (entry.kind === 'record' ? [entry.record.counter] : []));
 
 test('records are written in the order of counters, with how the file is then', async t => {
@@ -146,7 +146,7 @@ test('what killed runs had not written comes once, before the line that says tha
 	killed.push(recordOf(2), recordOf(3));
 	await killed.keeper.turn();
 	t.is(killed.place.released, 1, 'what is not written is not released');
-	const told: Entry[] = [];
+	const told: SegmentItem[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
 		onlyOnce: () => false,
@@ -322,9 +322,9 @@ test('a follower in a hurry finds the first record of a node in the turn after i
 	}
 });
 
-const entriesOf = (...counters: number[]): Entry[] =>
+const entriesOf = (...counters: number[]): SegmentItem[] =>
 	counters.map(counter => ({kind: 'record', record: recordOf(counter)}));
-const headerOf = (first: number, cleanly: boolean): Entry => ({
+const headerOf = (first: number, cleanly: boolean): SegmentItem => ({
 	kind: 'header',
 	header: {node: NODE, run: 1_700_000_000_000 + first, first, cleanly},
 });
@@ -339,7 +339,7 @@ test('what is missing is shown: within a run, and where a run was cut off', t =>
 });
 
 test('with a path, the end of a run that was cut off is told only where that run has changed something there', t => {
-	const at = (counter: number, path: string): Entry => ({
+	const at = (counter: number, path: string): SegmentItem => ({
 		kind: 'record',
 		record: recordOf(counter, {path: Buffer.from(path)}),
 	});

@@ -1,6 +1,6 @@
 /** Whether a file is gone by the journals of all nodes, whichever is read first. */
 import test from 'ava';
-import {type Entry, type JournalRecord, SEGMENTS_MAX} from '../../../src/journal/format.ts';
+import {type SegmentItem, type JournalRecord, SEGMENTS_MAX} from '../../../src/journal/format.ts';
 import {askedName, LastWords} from '../../../src/journal/last-words.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {recordOf, stateOf} from '../../support/memory-journal.ts';
@@ -10,20 +10,23 @@ const [A, B] = [uuidOf(1), uuidOf(2)];
 const NAME = askedName(Buffer.from('a'));
 const {ino} = stateOf();
 
-const entryOf = (timeMs: number, over: Partial<JournalRecord>): Entry => ({
+const entryOf = (timeMs: number, over: Partial<JournalRecord>): SegmentItem => ({
 	kind: 'record',
 	record: recordOf(timeMs, {timeMs, path: Buffer.from('a'), ...over}),
 });
-const moved = (timeMs: number, from: string, to: string): Entry =>
+const moved = (timeMs: number, from: string, to: string): SegmentItem =>
 	entryOf(timeMs, {operation: 'rename', path: Buffer.from(from), to: Buffer.from(to)});
-const linked = (timeMs: number): Entry =>
+const linked = (timeMs: number): SegmentItem =>
 	entryOf(timeMs, {operation: 'link', path: Buffer.from('b'), to: Buffer.from('a')});
-const knew = (node: NodeUuid, counter: number): Entry => ({kind: 'seen', seen: new Map([[node, counter]])});
+const knew = (node: NodeUuid, counter: number): SegmentItem => ({
+	kind: 'seen',
+	seen: new Map([[node, counter]]),
+});
 
 /** By both orders of reading, which must agree. */
 const isGone = (
 	asked: string,
-	journals: ReadonlyArray<readonly [NodeUuid, readonly Entry[]]>,
+	journals: ReadonlyArray<readonly [NodeUuid, readonly SegmentItem[]]>,
 	{timeMs = 2, followedSinceMs = 0} = {},
 ): boolean | 'differs' => {
 	const [one, other] = [journals, journals.toReversed()].map(order => {
@@ -74,7 +77,7 @@ test('clocks that differ: what a node knew when it made its change came before',
 test('records that are no more: a removal that the caller has heard of counts, an older one is in doubt', t => {
 	t.true(isGone(NAME, [[A, []], [B, [linked(1)]]])); // prettier-ignore
 	t.false(isGone(NAME, [[A, []], [B, [linked(7)]]])); // prettier-ignore
-	const header: Entry = {kind: 'header', header: {node: B, run: 1, first: 1, cleanly: true}};
+	const header: SegmentItem = {kind: 'header', header: {node: B, run: 1, first: 1, cleanly: true}};
 	const cut = [...Array.from({length: SEGMENTS_MAX}, () => header), entryOf(5, {path: null})];
 	const journals = [[A, [moved(2, 'a', 'b')]], [B, cut]] as const; // prettier-ignore
 	t.true(isGone(NAME, journals, {followedSinceMs: 1}));

@@ -1,6 +1,11 @@
 /** What became of names: which are gone, where they went, what they were before. */
 import test from 'ava';
-import {type Entry, type FileState, type JournalRecord, type Operation} from '../../../src/journal/format.ts';
+import {
+	type SegmentItem,
+	type FileState,
+	type JournalRecord,
+	type Operation,
+} from '../../../src/journal/format.ts';
 import {
 	Departures,
 	directoriesAbove,
@@ -112,7 +117,7 @@ type Line = readonly [
 /** The name that the file had before it was `name`, after these records. */
 const formerName = (name: string, lines: readonly Line[]): string | undefined => {
 	const names = new FormerNames([INO]);
-	const entries = lines.map(([operation, path, to, over], i): Entry => ({
+	const entries = lines.map(([operation, path, to, over], i): SegmentItem => ({
 		kind: 'record',
 		record: recordOf(i + 1, {
 			timeMs: i,

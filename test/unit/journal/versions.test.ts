@@ -1,5 +1,5 @@
 import test from 'ava';
-import {type Entry, type FileState, type JournalRecord} from '../../../src/journal/format.ts';
+import {type SegmentItem, type FileState, type JournalRecord} from '../../../src/journal/format.ts';
 import {formatVector} from '../../../src/journal/vector.ts';
 import {CopyVersions} from '../../../src/journal/versions.ts';
 import {uuidOf} from '../../support/sets.ts';
@@ -14,7 +14,7 @@ const state = (over: Partial<FileState> = {}): FileState => ({
 	gid: 0,
 	...over,
 });
-const record = (counter: number, after: FileState | null, errno = 0): Entry => {
+const record = (counter: number, after: FileState | null, errno = 0): SegmentItem => {
 	const made: JournalRecord = {
 		...{counter, after, errno, timeMs: 1, operation: 'write', path: null, to: null},
 		...{uid: 0, pid: 1, command: 'sh', writes: 1, bytes: 5},

@@ -1,6 +1,6 @@
 /** Names that files have left by a rename, and what is found there afterwards. */
 import test from 'ava';
-import {type Place} from '../../../src/overlay/inode-layout.ts';
+import {type Dentry} from '../../../src/overlay/inode-layout.ts';
 import {createLeftCells, LeftNames} from '../../../src/overlay/left-names.ts';
 
 /** Directories have their node number as inode number here. */
@@ -9,7 +9,7 @@ const setUp = () => {
 	const make = (): LeftNames => new LeftNames(cells, nodeid => BigInt(nodeid) << 20n);
 	return {left: make(), other: make()};
 };
-const at = (parent: number, name: string): Place => ({parent, name: Buffer.from(name)});
+const at = (parent: number, name: string): Dentry => ({parent, name: Buffer.from(name)});
 
 test('a name that was left is known to all threads, until the file gets it again', t => {
 	const {left, other} = setUp();

@@ -3,23 +3,27 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {type Outcome, type Runner, type ValidatorJob} from '../../../src/plugins/runners.ts';
+import {type ValidatorOutcome, type Runner, type ValidatorJob} from '../../../src/plugins/runners.ts';
 import {restAfterFailures, Validator, Validators} from '../../../src/plugins/validators.ts';
 import {type ConfinedEnd, confineThrough} from '../../../src/programs/confined.ts';
 
 const job = (path: string): ValidatorJob => ({path, content: Buffer.from(''), root: '/'});
 
 /** A runner that answers when it is told. */
-const runner = (): Runner & {asked: string[]; answer: (outcome: Outcome) => void; prepared: number} => {
-	const waiting: ((outcome: Outcome) => void)[] = [];
+const runner = (): Runner & {
+	asked: string[];
+	answer: (outcome: ValidatorOutcome) => void;
+	prepared: number;
+} => {
+	const waiting: ((outcome: ValidatorOutcome) => void)[] = [];
 	const self = {
 		asked: [] as string[],
 		prepared: 0,
-		answer: (outcome: Outcome) => waiting.shift()?.(outcome),
+		answer: (outcome: ValidatorOutcome) => waiting.shift()?.(outcome),
 		load: async () => Promise.resolve(['*']),
 		run: async ({path}: ValidatorJob) => {
 			self.asked.push(path);
-			return new Promise<Outcome>(resolve => waiting.push(resolve));
+			return new Promise<ValidatorOutcome>(resolve => waiting.push(resolve));
 		},
 		prepare: () => (self.prepared += 1),
 		end: () => undefined,
@@ -55,7 +59,7 @@ test('one content after the other, each with its own answer, all counted', async
 test('after two failures in a row it is not asked for a while; an answer in between begins anew', async t => {
 	const r = runner();
 	const validator = new Validator('v', ['*'], r, 1000);
-	const ask = async (outcome: Outcome): Promise<Outcome> => {
+	const ask = async (outcome: ValidatorOutcome): Promise<ValidatorOutcome> => {
 		const answer = validator.check(job('a'));
 		r.answer(outcome);
 		return answer;
