@@ -173,7 +173,7 @@ export const addCompletion: AddCommand = (program, context) => {
 		.addArgument(new Argument('<shell>', 'the shell that will source it').choices(['bash', 'zsh']))
 		.addHelpText('after', EXAMPLE)
 		.action(
-			// eslint-disable-next-line @typescript-eslint/require-await -- commands are asynchronous
+			// oxlint-disable-next-line typescript/require-await -- commands are asynchronous
 			context.ends(async (shell: Shell) => {
 				const script = completionScript(shell, commandModel(program));
 				context.terminal.out(context.json() ? toJsonText({shell, script}) : script);

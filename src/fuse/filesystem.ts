@@ -2,7 +2,7 @@
  * The interface of a filesystem to the FUSE layer. All operations are synchronous and run on a worker thread; an operation that blocks
  * blocks only its own thread. None throws for an operating error: failures are negative errnos, as in the kernel protocol.
  */
-/* eslint-disable @typescript-eslint/no-duplicate-type-constituents -- `number | NegativeErrno` says what each half means */
+/* oxlint-disable typescript/no-duplicate-type-constituents -- `number | NegativeErrno` says what each half means */
 
 /** A negative errno: -2 is ENOENT. */
 export type NegativeErrno = number;

@@ -312,7 +312,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		}
 	}
 
-	// eslint-disable-next-line @typescript-eslint/require-await -- of a port whose other side may be far
+	// oxlint-disable-next-line typescript/require-await -- of a port whose other side may be far
 	async isMarked(directory: string, joining: NodeUuid): Promise<boolean> {
 		return isMarked(directory, clientName(joining));
 	}

@@ -74,7 +74,7 @@ export const errorFromBody = (value: unknown, prefix = ''): HekafsError | undefi
 export const printable = (text: string): string =>
 	text
 		.slice(0, 4000)
-		// eslint-disable-next-line no-control-regex -- removing them is the point
+		// oxlint-disable-next-line no-control-regex -- removing them is the point
 		.replaceAll(/[\u0000-\u0009\u000b-\u001f\u007f-\u009f]/g, ' ');
 
 export const send = (

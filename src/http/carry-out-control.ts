@@ -404,7 +404,7 @@ export class DaemonControl implements ControlOperations {
 		return {summary: `${health}; ${count}`, steps};
 	}
 
-	// eslint-disable-next-line @typescript-eslint/require-await -- the interface is asynchronous, this answer is at hand
+	// oxlint-disable-next-line typescript/require-await -- the interface is asynchronous, this answer is at hand
 	async volfile(): Promise<string> {
 		this.#requireGluster('volfile');
 		const {node} = this.#o;

@@ -31,7 +31,7 @@ const countOf = (value: unknown): number | undefined => (typeof value === 'numbe
 
 /** As `printable`, of any length. */
 const printableLine = (text: string): string =>
-	// eslint-disable-next-line no-control-regex -- removing them is the point
+	// oxlint-disable-next-line no-control-regex -- removing them is the point
 	text.replaceAll(/[\u0000-\u001f\u007f-\u009f]/g, ' ');
 
 /** Reads the stream of JSON lines by which hekafsd reports on a long operation. */

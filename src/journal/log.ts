@@ -148,7 +148,7 @@ export const pathText = (path: Uint8Array): string => {
 	return (
 		text
 			.replaceAll('\\', '\\\\')
-			// eslint-disable-next-line no-control-regex -- they must not reach a terminal
+			// oxlint-disable-next-line no-control-regex -- they must not reach a terminal
 			.replaceAll(/[\u0000-\u001f\u007f-\u009f\u2028\u2029]/g, character =>
 				[...Buffer.from(character)].map(escapeByte).join(''),
 			)

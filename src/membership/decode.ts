@@ -12,7 +12,7 @@ const MAX_COMPLAINT_LENGTH = 200;
 
 /** Control characters replaced by spaces, cut to `maxLength`: for foreign text that goes to terminals and logs. */
 export const cleanText = (text: string, maxLength: number): string =>
-	// eslint-disable-next-line no-control-regex -- control characters are what must not reach a terminal
+	// oxlint-disable-next-line no-control-regex -- control characters are what must not reach a terminal
 	text.replaceAll(/[\u0000-\u001F\u007F-\u009F\u2028\u2029]/g, ' ').slice(0, maxLength);
 
 const complaints = (error: z.ZodError): string =>

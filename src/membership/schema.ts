@@ -32,7 +32,7 @@ export const formatSchema = z.literal(1, {error: UNKNOWN_FORMAT});
 export const pathSchema = z
 	.string()
 	.max(MAX_PATH_LENGTH)
-	// eslint-disable-next-line no-control-regex -- NUL can't stand in a path
+	// oxlint-disable-next-line no-control-regex -- NUL can't stand in a path
 	.regex(/^\/[^\u0000\n\r]*$/, 'not an absolute path');
 
 const serverSchema: z.ZodType<Server> = z.object({

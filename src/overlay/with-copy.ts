@@ -1,5 +1,5 @@
 /** Sends readings to the copy while it is current, and there again when it becomes current during one. */
-/* eslint-disable @typescript-eslint/unbound-method -- operations are plain functions in objects: none uses `this` */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {type FilesystemOps} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {F} from '../posix/locks.ts';

@@ -2,7 +2,7 @@
  * Answers the process that repeats other nodes' changes through the mount, so that the kernel tells this node's watchers of them
  * (ADR-0078). What it asks is answered as anybody is, truly: the kernel keeps the answers for all. What it changes is changed nowhere.
  */
-/* eslint-disable @typescript-eslint/unbound-method -- operations are plain functions in objects: none uses `this` */
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {
 	type Attributes,
 	type AttrReply,

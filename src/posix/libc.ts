@@ -33,7 +33,7 @@ export const nativeMemory = (size: number): {readonly memory: Buffer; readonly a
 };
 
 /** Binds a C prototype; the caller gives the matching TypeScript type. */
-// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- a checked cast in one place
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- a checked cast in one place
 export const bind = <F extends (...args: never[]) => Int64>(prototype: string): F =>
 	library.func(prototype) as unknown as F;
 

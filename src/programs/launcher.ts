@@ -36,7 +36,7 @@ export class Launcher implements Disposable {
 	#guarded: Guarded | undefined;
 	#last = 0;
 	/** That of hekafsd is 0 once the overlay is mounted. */
-	// eslint-disable-next-line @typescript-eslint/no-deprecated -- nothing else tells it, and no other thread runs yet
+	// oxlint-disable-next-line typescript/no-deprecated -- nothing else tells it, and no other thread runs yet
 	readonly #umask = process.umask();
 
 	/** To be called before anything is mounted, so that the new process has no files of a mount. */

@@ -155,7 +155,7 @@ export class MemoryTree implements Tree {
 }
 
 /** Carries everything out at once. */
-// eslint-disable-next-line @typescript-eslint/require-await -- a rejection, not an exception, is what callers get
+// oxlint-disable-next-line typescript/require-await -- a rejection, not an exception, is what callers get
 export const atOnce: Carry = async (_what, effect) => effect();
 
 /** A filesystem with the record and the markers of a set. */

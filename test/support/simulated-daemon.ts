@@ -139,7 +139,7 @@ export class Daemon {
 			node: this.node,
 			loop: this.loop,
 			discover: async () => this.#ask(),
-			// eslint-disable-next-line @typescript-eslint/require-await -- the port is asynchronous
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			addressOfSelf: async () => `h${machine.number}`,
 		});
 		this.loop.start();
@@ -243,7 +243,7 @@ export class Daemon {
 			if (ended) throw new NotConnected('ENOTCONN: it is unmounted');
 			return effect();
 		};
-		// eslint-disable-next-line @typescript-eslint/require-await -- a rejection, not an exception, is what callers get
+		// oxlint-disable-next-line typescript/require-await -- a rejection, not an exception, is what callers get
 		const look: Carry = async (_what, effect) => usable(effect);
 		const change: Carry = async (what, effect) =>
 			this.#carry(what, () => {
@@ -271,11 +271,11 @@ export class Daemon {
 					return new Set(client.live().map(l => l.uuid));
 				});
 			},
-			// eslint-disable-next-line @typescript-eslint/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- a look
 			reachable: async () => world.reachable(set, uuid),
-			// eslint-disable-next-line @typescript-eslint/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- a look
 			alive: async () => !ended,
-			// eslint-disable-next-line @typescript-eslint/require-await -- it never rejects
+			// oxlint-disable-next-line typescript/require-await -- it never rejects
 			end: async () => {
 				ended = true;
 				this.mounts.delete(mount);

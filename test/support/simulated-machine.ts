@@ -116,7 +116,7 @@ export class Machine {
 					changed();
 				}),
 			running: async (set, directory) =>
-				// eslint-disable-next-line @typescript-eslint/require-await -- a look
+				// oxlint-disable-next-line typescript/require-await -- a look
 				(async () => this.brick?.name === this.#world.nameOf(set) && this.brick.directory === directory)(),
 			setAside: async directory => carry('set aside', () => this.#setAside(directory)),
 			startSelfHeal: async (set, under = set) =>
@@ -139,12 +139,12 @@ export class Machine {
 						});
 				}),
 			reaches: async () => Promise.resolve(!this.isWalledOff),
-			// eslint-disable-next-line @typescript-eslint/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- a look
 			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
-			// eslint-disable-next-line @typescript-eslint/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- a look
 			blames: async (directory, among) => blamesOf(this.directories.get(directory)!, among),
 			hasCutChanges: async () => Promise.resolve(false),
-			// eslint-disable-next-line @typescript-eslint/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- a look
 			countHeals: async (set, only, under): Promise<Heals> =>
 				countBlame(client(set, this.uuid, under), set, only),
 		};

@@ -59,3 +59,9 @@ export const sharedTypeNames = (files: readonly SourceFile[]): Rule => {
 				.map(other => `${file.path}: ${other.path} has a type ${name}, too`),
 		);
 };
+
+/** Each thing is imported from the file that has it. */
+export const reExports: Rule = ({path, text}) =>
+	[...text.matchAll(/^export (?:type )?(?:\*[^;]*|\{[^}]*\}) from ('[^']*')/gm)].map(
+		match => `${path}: exports what ${match[1]!} has`,
+	);

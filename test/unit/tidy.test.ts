@@ -8,6 +8,7 @@ import {
 	missingInComments,
 	missingOpening,
 	missingPaths,
+	reExports,
 	type Rule,
 	sharedTypeNames,
 	type SourceFile,
@@ -49,6 +50,7 @@ test('there is something to check', t => {
 const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
 	['each file opens with a sentence on its job', missingOpening, sources],
 	['no two types of the product have the same name', sharedTypeNames(product), product],
+	['no file exports what another has', reExports, sources],
 	['no text names a path of one machine', machinePaths, texts],
 	[
 		'files that comments name exist',
@@ -69,6 +71,7 @@ const home = ['', 'home', 'somebody', 'clone'].join('/');
 const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
 	['an opening that is missing', missingOpening, 'src/heal/a.ts', "import {b} from './b.ts';"],
 	['a name that is taken', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
+	['an export of an import', reExports, 'src/heal/a.ts', "export {b} from './b.ts';"],
 	['a home directory', machinePaths, 'docs/a.md', `cd ${home}`],
 	['a file that is gone', missingPaths(() => false), 'docs/a.md', 'see `src/heal/gone.ts:12`'],
 	[

@@ -25,7 +25,7 @@ const ESCAPES: Readonly<Record<string, string>> = {
 /** Escapes text for HTML and for quoted attributes. Control characters, which HTML can't represent, become spaces. */
 const escapeHtml = (text: string): string =>
 	text
-		// eslint-disable-next-line no-control-regex -- removing them is the point
+		// oxlint-disable-next-line no-control-regex -- removing them is the point
 		.replaceAll(/[\u0000-\u001f\u007f-\u009f]/g, ' ')
 		.replaceAll(/[&<>"']/g, character => ESCAPES[character]!);
 

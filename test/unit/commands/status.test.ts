@@ -79,7 +79,7 @@ test('colours change nothing but colour', t => {
 	for (const report of Object.values(REPORTS)) {
 		const coloured = statusText(report, painter(true), 80);
 		t.true(coloured.includes('\u001B['));
-		// eslint-disable-next-line no-control-regex -- the codes are what is removed
+		// oxlint-disable-next-line no-control-regex -- the codes are what is removed
 		t.is(coloured.replaceAll(/\u001B\[\d+m/g, ''), statusText(report, plain, 80));
 	}
 });

@@ -32,7 +32,7 @@ const race = async (
 		path: `/gen/${generation}`,
 		looking: store,
 		store,
-		// eslint-disable-next-line @typescript-eslint/require-await -- the port is asynchronous, and what it throws must reject
+		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 		up: async () => {
 			if (ended.includes(generation) || clock.now() < rightAtMs) throw new Error('ENOTCONN');
 			return new Set([1, 2].map(uuidOf));
@@ -136,7 +136,7 @@ test('a node without a brick follows though its disk is full, once, and leaves n
 test('a mount that the overlay does not take is ended', async t => {
 	let tried = 0;
 	const {mounts} = await followerOf(daemon => {
-		// eslint-disable-next-line @typescript-eslint/require-await -- the port is asynchronous, and what it throws must reject
+		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 		const switchTo = async (): Promise<never> => {
 			tried++;
 			throw new HekafsError('HEKAFS_TIMEOUT', 'opening it takes too long');

@@ -126,7 +126,7 @@ test('nor does a late self-heal daemon make a join fail', async t => {
 /** Lets a change that this node makes fail when `isOver`. */
 const failWhen = (run: SimulatedRun, number: number, isOver: (at: string, node: Node) => boolean): void => {
 	const {node} = run.cluster.daemon(number);
-	// eslint-disable-next-line @typescript-eslint/require-await -- the port is asynchronous, and what it throws must reject
+	// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
 	const atStep = async (at: string): Promise<void> => {
 		if (isOver(at, node)) throw new Error('ENOTCONN');
 	};
@@ -150,7 +150,7 @@ test('a server that restarts its brick when a change begins is waited for', asyn
 	await run.rest();
 	const {node} = run.cluster.daemon(3);
 	let restarts = 0;
-	// eslint-disable-next-line @typescript-eslint/require-await -- the port is asynchronous
+	// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 	const atStep = async (at: string): Promise<void> => {
 		if (at !== 'before:requireHealthy' || restarts > 0 || node.look?.kind !== 'seen') return;
 		restarts++;

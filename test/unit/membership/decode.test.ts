@@ -34,7 +34,7 @@ test('foreign keys in complaints are made printable', t => {
 	const strict = z.strictObject({a: z.number()});
 	const result = decodeJson(text('{"a":1,"\\u001b[2J":1}'), strict, 1000);
 	t.false(result.ok);
-	// eslint-disable-next-line no-control-regex -- the point of the test
+	// oxlint-disable-next-line no-control-regex -- the point of the test
 	if (!result.ok) t.notRegex(result.problem, /\u001b/);
 });
 
