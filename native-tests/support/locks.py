@@ -27,6 +27,14 @@ def say(*words):
     print(*words, flush=True)
 
 
+def rounds(least):
+    """Rests between two rounds: `least` seconds, or longer on a busy machine, where the servers need the processors."""
+    while True:
+        began = time.monotonic()
+        yield
+        time.sleep(max(least, min(0.3, 3 * (time.monotonic() - began))))
+
+
 def open_all(directory):
     return {kind: os.open(f'{directory}/{kind}', os.O_RDWR | os.O_CREAT, 0o666) for kind in KINDS}
 
@@ -37,7 +45,7 @@ def hold(directory):
         KINDS[kind][0](fd, NB)
     say('held')
     written = {}
-    while files:
+    for _ in rounds(0.1):
         for kind, fd in list(files.items()):
             began = time.monotonic()
             try:
@@ -48,13 +56,14 @@ def hold(directory):
                 if error.errno == errno.EBADFD:
                     say(kind, errno.errorcode[error.errno], written.get(kind, 0))
                     del files[kind]
-        time.sleep(0.1)
+        if not files:
+            return
 
 
 def rival(directory):
     files = open_all(directory)
     say('tries')
-    while True:
+    for _ in rounds(0.05):
         for kind, fd in files.items():
             try:
                 KINDS[kind][1](fd, NB)
@@ -62,7 +71,6 @@ def rival(directory):
                 continue
             say(kind, 'had', time.monotonic())
             UNLOCK[kind](fd, fcntl.LOCK_UN)
-        time.sleep(0.05)
 
 
 def wait(directory, kind):

@@ -25,7 +25,10 @@ export const goesOnWhile = async (
 		await program.waitForOutput(/^(uses|held|tries|waiting)$/m);
 		return program;
 	};
-	const users = [await begin(h1, userPath, `${ROOT}/one`), await begin(h3, userPath, `${ROOT}/two`)];
+	const users = await Promise.all([
+		begin(h1, userPath, `${ROOT}/one`, 'rests'),
+		begin(h3, userPath, `${ROOT}/two`, 'rests'),
+	]);
 	const holder = await begin(h1, locksPath, 'hold', `${ROOT}/locks`);
 	const rival = await begin(h2, locksPath, 'rival', `${ROOT}/locks`);
 	const waiting = await begin(h3, locksPath, 'wait', `${ROOT}/locks`, 'flock');
@@ -40,6 +43,8 @@ export const goesOnWhile = async (
 			// Right before: h2 may hear of it only from its next hekafsd.
 			const name = `watched/${round}-${host.name}`;
 			await h3.run(['touch', `${ROOT}/${name}`]);
+			// So that an operation is under way when hekafsd ends.
+			for (const user of users) user.signal('SIGUSR1');
 			await replace(cluster, host);
 			await watching.until([`CREATE ${name}`]);
 			const said = [holder, rival, waiting].map(program => program.output());

@@ -1,13 +1,16 @@
 """Somebody with all kinds of things open, who goes on while hekafsd is replaced.
 
-usage: user.py DIRECTORY
+usage: user.py DIRECTORY [rests]
 Says "uses", then works until SIGTERM. Prints a line for each operation that fails or finds what cannot be, and at the end
 "rounds N longest S": the longest time of one operation, in seconds. With EIO_IS_ALLOWED in the environment an operation may fail with EIO.
+With "rests" it works a quarter of the time, which leaves the processors to the replacement; after SIGUSR1 it works without rest for a second.
 """
 import ctypes, errno, mmap, os, signal, sys, time
 
 directory = sys.argv[1]
 may_fail = 'EIO_IS_ALLOWED' in os.environ
+rests = sys.argv[2:] == ['rests']
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
 
@@ -72,7 +75,9 @@ OPERATIONS = [
 print('uses', flush=True)
 longest = 0
 rounds = 0
+hurries_until = 0
 while not ended:
+    round_began = time.monotonic()
     for i, operation in enumerate(OPERATIONS):
         began = time.monotonic()
         try:
@@ -83,7 +88,11 @@ while not ended:
             time.sleep(0.2)
         longest = max(longest, time.monotonic() - began)
     rounds += 1
-    time.sleep(0.01)
+    now = time.monotonic()
+    # Never as long as a replacement takes: each one finds an operation that waits for it.
+    rest = min(0.3, 3 * (now - round_began)) if rests and now > hurries_until else 0
+    if signal.sigtimedwait([signal.SIGUSR1], max(0.01, rest)):
+        hurries_until = time.monotonic() + 1
 names += [entry.name for entry in listed]
 if sorted(names, key=int) != [str(n) for n in range(300)]:
     print(f'listed {len(names)} names of 300')
