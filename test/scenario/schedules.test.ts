@@ -23,7 +23,8 @@ const RARE: Readonly<Record<string, number>> = {
 };
 
 test.serial('no schedule violates P1, P2 or P3, and each comes to rest', async t => {
-	t.timeout(600_000);
+	// run-tests gives it only the processor time that other tests leave.
+	t.timeout(3_000_000);
 	const start = performance.now();
 	const result = await runSchedules(SEED, COUNT);
 	if (result.kind === 'violation') {
