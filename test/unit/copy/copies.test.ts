@@ -316,5 +316,6 @@ test('an index that the disk damages while it is followed is made anew from the 
 	t.is(f.copies.newestOf(FILESYSTEM)!.files, 8004);
 	t.is(contentIn(f.directory, f.copies, 'd', 'f'), 'one');
 	t.is(f.copies.state.problem, undefined);
-	t.is(descriptorsTo(f.directory), 2, 'one index and the pack');
+	// The follower opens the next index before it closes the last one.
+	await until(t, 'one index and the pack are open', () => descriptorsTo(f.directory) === 2);
 });

@@ -1,10 +1,13 @@
 /** What the next hekafsd takes over, and what it leaves alone. */
 import test from 'ava';
-import {fstatSync, mkdtempSync, openSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
+import {mkdtempSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {type Left} from '../../../src/daemon/compose.ts';
 import {differenceOf, noteLeft, takeLeft} from '../../../src/daemon/successor.ts';
+import {O, openat} from '../../../src/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
+import {descriptorsTo} from '../../support/descriptors.ts';
 
 const settings = (backend: string, history = '20'): string =>
 	`mountpoint  /etc/hekafs  default\nbackend     ${backend}  /etc/hekafs.conf\nstate  /s  default\nrun  /r  default\nhistory  ${history}  default\n`;
@@ -18,7 +21,9 @@ test.serial('a hekafsd takes over what it knows; of anything else it closes the 
 	const run = mkdtempSync(path.join(tmpdir(), 'hekafs-renewal-'));
 	t.teardown(() => rmSync(run, {recursive: true}));
 	const file = path.join(run, 'left.json');
-	const fd = openSync('/dev/null', 'r');
+	const held = path.join(run, 'held');
+	// Not by node:fs: Node would close the number once more when this thread ends, and another test file may have it by then.
+	const fd = openat(AT_FDCWD, cstring(held), O.CREAT | O.WRONLY | O.CLOEXEC, 0o600);
 	// The cast: these are the parts that name descriptors.
 	const left = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as Left;
 
@@ -33,8 +38,8 @@ test.serial('a hekafsd takes over what it knows; of anything else it closes the 
 
 	noteLeft(run, left);
 	writeFileSync(file, JSON.stringify({...JSON.parse(readFileSync(file, 'utf8')), format: 1e9}));
-	t.notThrows(() => fstatSync(fd));
+	t.is(descriptorsTo(held), 1);
 	t.is(take(), undefined);
-	t.throws(() => fstatSync(fd), {code: 'EBADF'});
+	t.is(descriptorsTo(held), 0);
 	t.regex(said.join(), /^can't take over .*another version/);
 });
