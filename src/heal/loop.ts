@@ -400,8 +400,10 @@ export class Loop {
 		this.#reads.choose();
 		this.#decision = decide(this.#facts());
 		const {gate} = node.ports;
-		// An operation that waits at a closed gate must find the copy when the gate moves; an open gate is closed first.
-		if (gate.state !== 'open') this.#reads.apply();
+		// The copy may serve only behind a closed gate, and a read that fails at a refusing one gives up. So reads wait in between.
+		const isHeld =
+			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
+		this.#reads.apply();
 		const changed = gate.set({
 			state: this.#decision.gate,
 			generation: node.current?.generation ?? gate.view().generation,
@@ -409,8 +411,7 @@ export class Loop {
 			degraded: this.#decision.degraded,
 			unhealed: this.#decision.unhealed,
 		});
-		this.#reads.apply();
-		if (changed) {
+		if (changed || isHeld) {
 			node.expectMount(this.#decision.gate === 'switching');
 			node.ports.log(
 				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,

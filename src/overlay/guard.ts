@@ -172,6 +172,14 @@ export class Guard {
 	}
 
 	/**
+	 * Whether a late success has just taken reads from the copy back to a mount that gives nothing. GlusterFS answers a FLUSH even without a
+	 * quorum. The loop serves the copy again at its next turn.
+	 */
+	#copyReturns(result: unknown): boolean {
+		return isCutOff(result) && (this.#root.uncoveredMsAgo ?? Infinity) < PATIENCE_MS;
+	}
+
+	/**
 	 * Runs a read in the current generation; -ENOTCONN without one, COPY_SERVES when the copy is current: only for operations that `withCopy`
 	 * then sends there. Waits for the first generation, and for a switch that took the mount away, and retries while the loss of a server has
 	 * not been noticed.
@@ -191,11 +199,11 @@ export class Guard {
 			const result = run(generation);
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
-			if (!moved() && !this.#mayGoOn(result)) return result;
+			if (!moved() && !this.#mayGoOn(result) && !this.#copyReturns(result)) return result;
 			patience ??= new Patience(this.waitMs);
 			if (!patience.lasts(generation, result === -EIO)) return result;
 			if (moved()) continue;
-			if (this.#gate.state === 'open') rest(result);
+			if (this.#gate.state !== 'switching') rest(result);
 			else if (!this.awaitSwitch() && !moved()) return result;
 		}
 	}

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {Gate, GATE_LEASE_MS, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
-import {copyGeneration} from '../../../src/overlay/copy-generation.ts';
+import {COPY_SERVES, copyGeneration} from '../../../src/overlay/copy-generation.ts';
 import {createRootCells, CurrentRoot} from '../../../src/overlay/current-root.ts';
 import {Guard, NOT_DONE, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
@@ -369,6 +369,26 @@ test('a change that goes well although the copy serves ends that: the copy does 
 	root.cover(copy, Buffer.alloc(STATX_SIZE));
 	root.uncover(3);
 	t.is(root.generation, copy);
+});
+
+test('after a late success without a quorum, a read waits until the copy serves again', t => {
+	const {root, set, attach, guard, cutOffs} = setUp();
+	const cover = (): void => root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+	attach(3);
+	set('refusing', 3);
+	t.is(
+		guard.read(() => -ERRNO.ENOTCONN),
+		-ERRNO.ENOTCONN,
+		'there is no copy to wait for',
+	);
+	t.is(cutOffs(), 1);
+	guard.finish(() => (cover(), 0));
+	const failing = (): number => {
+		// The loop, after it was told twice.
+		if (cutOffs() === 3) cover();
+		return -ERRNO.ENOTCONN;
+	};
+	t.is(guard.read(failing), COPY_SERVES);
 });
 
 test('reads that return from the copy find the root as it was before, and ask for its attributes anew', t => {

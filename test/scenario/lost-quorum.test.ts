@@ -1,0 +1,18 @@
+/** The real heal code: where reads go at the moment at which a node loses its quorum. */
+import test from 'ava';
+import {type GateState} from '../../src/membership/gate.ts';
+import {SimulatedCluster} from '../support/simulated-cluster.ts';
+
+test('the copy begins to serve while reads wait: after the gate has closed, and before it refuses', async t => {
+	const cluster = new SimulatedCluster({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await cluster.clock.advance(20_000);
+	const {node, gate} = cluster.daemon(1);
+	t.is(gate.state, 'open');
+	const states: GateState[] = [];
+	Object.assign(node.ports.overlay, {serveCopy: () => states.push(gate.state)});
+	for (const number of [2, 3]) cluster.killBrick(number);
+	for (const number of [2, 3]) cluster.crash(number);
+	await cluster.clock.advance(10_000);
+	t.is(states[0], 'switching');
+	t.is(gate.state, 'refusing');
+});
