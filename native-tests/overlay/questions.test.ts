@@ -61,3 +61,38 @@ nativeTest(['root', 'fuse', 'gluster'], 'the servers are asked no more often tha
 		{backing: mount.directory},
 	);
 });
+
+const READERS = 8;
+const ROUNDS = 4;
+const VALID_MS = 500;
+
+nativeTest(
+	['root', 'fuse', 'gluster'],
+	'programs that find a name expired together ask no server',
+	async t => {
+		await using lab = await GlusterLab.make();
+		await lab.prepare(1);
+		await lab.start(1);
+		const times = {attributeTimeoutS: LONG_S, entryTimeoutS: LONG_S};
+		await using mount = await mountGeneration({...lab.mountOptions(1), ...times});
+		await withOverlay(
+			t,
+			async ({pid, ok}) => {
+				await ok('echo x >$B/f; stat $M/f; echo 1 >$B/.meta/measure_latency');
+				const lookups: number[] = [];
+				// While the overlay stands still, each reader sends a LOOKUP. Reading the profile resets it.
+				const round = `sleep ${(1.5 * VALID_MS) / 1000}; profile=$B/.meta/graphs/active/afr/profile; cat $profile >/dev/null
+				waiting=/sys/fs/fuse/connections/$(stat -c %Ld $M)/waiting
+				kill -STOP ${pid}; trap 'kill -CONT ${pid}' EXIT
+				for n in $(seq ${READERS}); do [ -e $M/f ] & done
+				until [ $(<$waiting) -ge ${READERS} ]; do sleep 0.01; done
+				kill -CONT ${pid}; wait; cat $profile`;
+				for (let n = 0; n < ROUNDS; n++)
+					lookups.push(Number(/\.latency\.LOOKUP = .* CNT:(\d+)/.exec(await ok(round))?.[1] ?? 0));
+				// On a busy machine the answers of one round may be too far apart to count as together.
+				t.is(Math.min(...lookups), 0, lookups.join(' '));
+			},
+			{backing: mount.directory, attrTimeoutMs: VALID_MS},
+		);
+	},
+);

@@ -7,7 +7,7 @@ import {type Bindings} from './bindings.ts';
 import {type BrickConnections} from './brick-connections.ts';
 import {type CurrentRoot} from './current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './freshness.ts';
-import {type ToldNames} from './told-names.ts';
+import {ToldNames} from './told-names.ts';
 import {type Guard} from './guard.ts';
 import {type HandleTable} from './handle-table.ts';
 import {type HeldLocks} from './held-locks.ts';
@@ -32,7 +32,8 @@ export interface CacheTimes {
 export interface ContextParts {
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
-	readonly toldNames: ToldNames;
+	/** For `ToldNames`. */
+	readonly inodeCells: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
 	readonly nodes: Nodes;
@@ -110,7 +111,8 @@ export class Context {
 		this.memoryOpens = parts.memoryOpens;
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
-		this.#toldNames = parts.toldNames;
+		// Where the kernel keeps no names, the private mount may still have the dentry of the last lookup.
+		this.#toldNames = new ToldNames(parts.inodeCells, Math.max(parts.times.entryTimeoutMs, PRIVATE_NAMES_MS));
 		this.#absentees = new Absentees(parts.absent, parts.freshness);
 	}
 
@@ -129,19 +131,22 @@ export class Context {
 		};
 	}
 
-	/** The answer that gives the kernel a reference to the file whose attributes are in `statx`; -EXDEV if that lies on another filesystem. */
-	entry(parent: number, name: Buffer): Entry | number {
+	/**
+	 * The answer that gives the kernel a reference to the file whose attributes are in `statx`; -EXDEV if that lies on another filesystem.
+	 * @param asker the thread that has looked the name up or listed it
+	 */
+	entry(parent: number, name: Buffer, asker?: number): Entry | number {
 		if (this.root.isForeign(this.statx)) return -ERRNO.EXDEV;
 		const identity = readIdentity(this.statx, this.#identity);
-		return this.entryOf(this.inodes.reference(identity, parent, name));
+		return this.entryOf(this.inodes.reference(identity, parent, name), asker);
 	}
 
 	/** @param nodeid with the kernel's reference already counted; 0: the table is full */
-	entryOf(nodeid: number): Entry | number {
+	entryOf(nodeid: number, asker?: number): Entry | number {
 		if (nodeid === 0) return -ERRNO.ENFILE;
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.reuseOf(nodeid);
-		this.#toldNames.add(nodeid, this.freshness.nowMs);
+		this.#toldNames.add(nodeid, this.freshness.nowMs, asker);
 		// Not spread: V8 would build the object property by property, which took more than 2 µs of each LOOKUP.
 		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs: this.times.entryTimeoutMs};
 	}
@@ -179,31 +184,33 @@ export class Context {
 			listAhead(this.listings, parent, directory);
 	}
 
-	/** Looks the name up and answers with it. */
-	entryAt(directory: number, parent: number, name: Buffer): Entry | number {
+	/** Looks the name up and answers with it. @param asker as for `entry` */
+	entryAt(directory: number, parent: number, name: Buffer, asker?: number): Entry | number {
 		const result = this.nodes.nameNow(directory, parent, name, this.statx);
-		return result < 0 ? result : this.entry(parent, name);
+		return result < 0 ? result : this.entry(parent, name, asker);
 	}
 
 	/**
 	 * `entryAt` for a LOOKUP. Uses the private mount's dentry unless that may be out of date: after a lock, and when the kernel asks although
 	 * it was told the name a moment ago.
 	 */
-	entryFor(directory: number, parent: number, name: Buffer): Entry | number {
+	entryFor(directory: number, parent: number, name: Buffer, asker: number): Entry | number {
 		const {freshness, nodes, statx} = this;
+		const sinceMs = performance.now();
 		let result = freshness.doubtsPrivateNames ? undefined : statAt(directory, name, statx);
-		if (result === undefined || (result === 0 && this.#isDoubted()))
+		if (result === undefined || (result === 0 && this.#isDoubted(asker)))
 			result = nodes.nameAnew(directory, parent, name, statx);
-		return result < 0 ? result : this.entry(parent, name);
+		if (result < 0) return result;
+		// Before the name counts as told: other lookups of it come while this lists ahead.
+		this.lookedAt(parent, directory, sinceMs);
+		return this.entry(parent, name, asker);
 	}
 
-	/** Whether the kernel looks up the file in `statx` before its own dentry has expired, or right after. */
-	#isDoubted(): boolean {
+	/** As in `ToldNames`, for the file in `statx`. */
+	#isDoubted(asker: number): boolean {
 		const {isShared, nowMs} = this.freshness;
 		const nodeid = isShared ? this.knownNode() : 0;
-		return (
-			nodeid !== 0 && this.#toldNames.within(nodeid, this.times.entryTimeoutMs + PRIVATE_NAMES_MS, nowMs)
-		);
+		return nodeid !== 0 && this.#toldNames.isDoubted(nodeid, nowMs, asker);
 	}
 
 	/** Node of the file whose attributes are in `statx`; 0: the kernel doesn't know the file. */

@@ -38,6 +38,9 @@ export const FLAG_HASHED = 2;
 export const FLAG_DISCARDED = 4;
 /** The file's mtime was ahead of this node's clock when the kernel was told it (kept-pages.ts). */
 export const FLAG_AHEAD = 8;
+/** Bits of FLAGS: stands for the thread that found the file's dentry expired; 0: none did (told-names.ts). */
+export const ASKER_SHIFT = 8;
+export const ASKER_MASK = 0xffff << ASKER_SHIFT;
 
 /** Words of node 0, which does not exist: the table's own state. */
 export const LOCK = 0;

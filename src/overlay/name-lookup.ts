@@ -1,5 +1,5 @@
 /** Answers a LOOKUP in the backing. */
-import {type Entry} from '../fuse/filesystem.ts';
+import {type Entry, type FilesystemOps} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {lookAgain} from '../posix/names.ts';
@@ -7,17 +7,14 @@ import {type Context} from './context.ts';
 
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 
-export const nameLookup = (ctx: Context): ((parent: number, name: Buffer) => Entry | number) => {
+export const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
 	const {guard, nodes, inodes} = ctx;
 
-	const inDirectory = (generation: number, parent: number, name: Buffer): Entry | number =>
+	const inDirectory = (generation: number, parent: number, name: Buffer, asker: number): Entry | number =>
 		nodes.inDirectory(parent, generation, (directory): Entry | number => {
 			if (ctx.root.stale) ctx.changed(parent, directory, generation);
-			const sinceMs = performance.now();
-			const entry = ctx.entryFor(directory, parent, name);
-			if (entry === -ERRNO.ENOENT) return ctx.saidAbsent(parent, name);
-			ctx.lookedAt(parent, directory, sinceMs);
-			return entry;
+			const entry = ctx.entryFor(directory, parent, name, asker);
+			return entry === -ERRNO.ENOENT ? ctx.saidAbsent(parent, name) : entry;
 		});
 
 	/** Whether the name exists neither in its directory, which another node has replaced or removed, nor in the one that replaced it. */
@@ -38,11 +35,11 @@ export const nameLookup = (ctx: Context): ((parent: number, name: Buffer) => Ent
 			: found === -ERRNO.ENOENT;
 	};
 
-	return (parent, name) => {
+	return ({pid}, parent, name) => {
 		const absent = ctx.stillAbsent(parent, name);
 		if (absent !== undefined) return absent;
 		return guard.read(generation => {
-			const entry = inDirectory(generation, parent, name);
+			const entry = inDirectory(generation, parent, name, pid);
 			// After ESTALE the kernel walks the path again, except before mkdir(2) or symlink(2), which would fail. So the name is said to be free:
 			// the request to make it is answered with ESTALE, too, and after that one the kernel does walk the path again.
 			return entry === -ERRNO.ESTALE && isNowhere(generation, parent, name) ? ctx.nothing() : entry;

@@ -50,6 +50,8 @@ const newChunk = (): Chunk => {
 interface OpenDirectory {
 	readonly fd: number;
 	readonly nodeid: number;
+	/** The thread that lists it. */
+	readonly asker: number;
 }
 
 const isDots = (name: Buffer): boolean =>
@@ -99,9 +101,9 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	const names = new GivenNames(handles);
 
 	/** @returns the entry with a lookup reference; undefined for `.` and `..`, or when the name was removed meanwhile */
-	const entryOf = (fd: number, parent: number, name: Buffer): Entry | undefined => {
+	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
 		if (isDots(name)) return undefined;
-		const entry = ctx.entryAt(fd, parent, name);
+		const entry = ctx.entryAt(fd, nodeid, name, asker);
 		return typeof entry === 'number' ? undefined : entry;
 	};
 
@@ -132,7 +134,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	const giveEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
 		const {data, at} = chunk;
 		const name = nameAt(chunk, at);
-		const entry = entryOf(directory.fd, directory.nodeid, name);
+		const entry = entryOf(directory, name);
 		if (entry === undefined) return sink.addRecord(data, chunk.words, at);
 		const ino = data.readBigUInt64LE(at + DIRENT64.ino);
 		if (sink.add(name, ino, data[at + DIRENT64.type]!, cookieAt(chunk, at), entry)) return true;
@@ -196,7 +198,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 				return -ERRNO.ENFILE;
 			}),
 
-		readdir: (_caller, nodeid, fh, offset, sink, plus) =>
+		readdir: ({pid}, nodeid, fh, offset, sink, plus) =>
 			guard.read(generation =>
 				bindings.withHandle(fh, generation, ({fd}) => {
 					listings.listed(nodeid, offset === 0n, plus);
@@ -210,7 +212,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 					for (let cookie = from; ;) {
 						const chunk = chunks.at(fh, fd, cookie, maxAgeMs);
 						const isMore = typeof chunk !== 'number' && chunk.size > 0;
-						if (isMore && giveChunk(chunk, {fd, nodeid}, sink, attributes)) {
+						if (isMore && giveChunk(chunk, {fd, nodeid, asker: pid}, sink, attributes)) {
 							({cookie} = chunk);
 							continue;
 						}

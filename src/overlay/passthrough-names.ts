@@ -260,12 +260,12 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	};
 
 	return {
-		lookup(_caller, parent, name) {
-			const entry = lookUp(parent, name);
+		lookup(caller, parent, name) {
+			const entry = lookUp(caller, parent, name);
 			if (typeof entry === 'number' || !isBack(entry, {parent, name})) return entry;
 			inodes.forget(entry.nodeid, 1);
 			remove(parent, name, 0, entry.statx.readBigUInt64LE(STATX.ino));
-			return lookUp(parent, name);
+			return lookUp(caller, parent, name);
 		},
 
 		symlink: (caller, parent, name, target) =>

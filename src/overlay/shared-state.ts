@@ -11,7 +11,6 @@ import {HandleTable} from './handle-table.ts';
 import {HeldLocks} from './held-locks.ts';
 import {createInodeCells, inodeNumbers} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
-import {ToldNames} from './told-names.ts';
 import {CommitRules, createRulesBuffer} from './commit-rules.ts';
 import {HandleWriters} from './handle-writers.ts';
 import {createRingBuffer, JournalRing} from './journal-ring.ts';
@@ -97,7 +96,8 @@ export interface Tables {
 	readonly gate: GateReader;
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
-	readonly toldNames: ToldNames;
+	/** For `ToldNames`. */
+	readonly inodeCells: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
 	readonly directories: DirectoryCache;
@@ -129,7 +129,7 @@ export const openTables = (state: SharedState): Tables => {
 		gate: new GateReader(state.gate),
 		inodes,
 		kept: new KeptPages(state.nodes),
-		toldNames: new ToldNames(state.nodes),
+		inodeCells: state.nodes,
 		handles: new HandleTable(state),
 		held: new HeldLocks(state),
 		directories: new DirectoryCache(state.directories),
