@@ -1,13 +1,13 @@
 /** Names about which a thread has noted something a moment ago, in memory that all threads share. */
-import {SharedLock} from './shared-lock.ts';
 import {msSince} from '../steady-clock.ts';
+import {SharedLock} from './shared-lock.ts';
 
-/** Names at a time; a power of two. Another name in the same slot replaces the first. */
+/** Names at a time; a power of two. */
 const SLOTS = 1024;
+/** A name may be in one of so many slots, and replaces the oldest. With one, ten of a hundred names pushed each other out. */
+const WAYS = 8;
 /** Longer names are not noted. */
 const NAME_BYTES = 64;
-/** A name that is noted again within this time counts as noted without a break. Longer than an absent name is remembered. */
-const AGAIN_WITHIN_MS = 400;
 
 const LOCK = 0;
 const HEADER = 1;
@@ -36,14 +36,15 @@ export interface NameThere {
 export interface NameNote {
 	readonly epoch: number;
 	readonly at: number;
-	/** When the name was first noted, without a long pause since. */
+	/** Since when the name has been noted again and again. */
 	readonly since: number;
 }
 
-const slotOf = ({parent, name}: NameThere): number => {
+/** Where the first of the name's slots begins. */
+const setOf = ({parent, name}: NameThere): number => {
 	let hash = Math.imul(parent, 0x9e3779b1) | 1;
 	for (const byte of name) hash = Math.imul(hash ^ byte, 0x01000193);
-	return HEADER + ((hash ^ (hash >>> 15)) & (SLOTS - 1)) * WORDS;
+	return HEADER + ((hash ^ (hash >>> 15)) & (SLOTS - WAYS)) * WORDS;
 };
 
 /** One thread's view. */
@@ -62,29 +63,43 @@ export class NotedNames {
 	/** @returns undefined: the name was not noted, or another one has replaced it */
 	get(there: NameThere): NameNote | undefined {
 		const cells = this.#cells;
-		const at = slotOf(there);
-		return this.#lock.run(() =>
-			this.#has(there, at)
-				? {epoch: cells[at + EPOCH]!, at: cells[at + NOTED_AT]!, since: cells[at + SINCE]!}
-				: undefined,
-		);
+		return this.#lock.run(() => {
+			const at = this.#find(there);
+			return at === 0
+				? undefined
+				: {epoch: cells[at + EPOCH]!, at: cells[at + NOTED_AT]!, since: cells[at + SINCE]!};
+		});
 	}
 
-	/** @param nowMs 32 bits */
-	note(there: NameThere, epoch: number, nowMs: number): void {
+	/** Times as in `NameNote`. */
+	note(there: NameThere, epoch: number, nowMs: number, since = nowMs): void {
 		const {parent, reuse, name} = there;
 		if (name.length > NAME_BYTES) return;
 		const cells = this.#cells;
-		const at = slotOf(there);
 		this.#lock.run(() => {
-			const isAgain = this.#has(there, at) && msSince(cells[at + NOTED_AT]!, nowMs) < AGAIN_WITHIN_MS;
-			const since = isAgain ? cells[at + SINCE]! : nowMs;
+			const at = this.#find(there) || this.#oldest(there, nowMs);
 			cells.set([epoch, nowMs, parent, reuse, name.length, since], at);
 			name.copy(this.#bytes, (at + NAME) * Int32Array.BYTES_PER_ELEMENT);
 		});
 	}
 
-	/** Whether the slot holds that name. The caller holds the lock. */
+	/** The caller holds the lock. @returns where the name's slot begins; 0: it has none */
+	#find(there: NameThere): number {
+		const first = setOf(there);
+		for (let at = first; at < first + WAYS * WORDS; at += WORDS) if (this.#has(there, at)) return at;
+		return 0;
+	}
+
+	#oldest(there: NameThere, nowMs: number): number {
+		const cells = this.#cells;
+		const ageOf = (at: number): number =>
+			cells[at + LENGTH] === 0 ? Infinity : msSince(cells[at + NOTED_AT]!, nowMs);
+		const first = setOf(there);
+		let oldest = first;
+		for (let at = first; at < first + WAYS * WORDS; at += WORDS) if (ageOf(at) > ageOf(oldest)) oldest = at;
+		return oldest;
+	}
+
 	#has({parent, reuse, name}: NameThere, at: number): boolean {
 		const cells = this.#cells;
 		const start = (at + NAME) * Int32Array.BYTES_PER_ELEMENT;

@@ -1,6 +1,6 @@
 /** Names that nothing had a moment ago. */
 import test from 'ava';
-import {ABSENT_KEPT_MS, Absentees, SOUGHT_MS} from '../../../src/overlay/absentees.ts';
+import {ABSENT_KEPT_MS, Absentees, AGAIN_WITHIN_MS, SOUGHT_MS} from '../../../src/overlay/absentees.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
 import {createNotedNames, type NameThere} from '../../../src/overlay/noted-names.ts';
 
@@ -48,6 +48,15 @@ test('an absent name is remembered for a moment, in its directory only', t => {
 	t.true(absentees.add(THERE), 'it still is looked for');
 });
 
+test('the time for which a name was remembered is no pause in the looks for it', t => {
+	const {clock, absentees, seek} = setUp();
+	seek(THERE);
+	clock.ms += ABSENT_KEPT_MS + AGAIN_WITHIN_MS - 1;
+	t.true(absentees.add(THERE));
+	clock.ms += ABSENT_KEPT_MS + AGAIN_WITHIN_MS;
+	t.false(absentees.add(THERE));
+});
+
 test('only a name that is looked for again and again is remembered', t => {
 	const {clock, absentees} = setUp();
 	for (let n = 0; n < 100; n++) t.false(absentees.add(THERE), 'a hundred times in a moment');
@@ -83,6 +92,16 @@ test('what one thread was told all threads know', t => {
 	const {thread, seek, of} = setUp();
 	seek(THERE);
 	t.true(of(thread()).has(THERE));
+});
+
+test('a hundred names that are looked for in turn are all remembered', t => {
+	const {clock, absentees} = setUp();
+	const names = Array.from({length: 100}, (_, n) => ({...THERE, name: Buffer.from(`absent${n}`)}));
+	for (let ms = 0; ms <= SOUGHT_MS; ms += STEP_MS) {
+		clock.ms += STEP_MS;
+		for (const there of names) absentees.add(there);
+	}
+	t.is(names.filter(there => absentees.has(there)).length, names.length);
 });
 
 test('a name is never taken for another one, however many there are', t => {
