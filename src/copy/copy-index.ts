@@ -242,6 +242,14 @@ export class CopyIndex {
 		};
 	}
 
+	/** Copies the name to that offset of `into`. @returns its length */
+	copyName(place: RecordOffset, position: number, into: Buffer, at: number): number {
+		const entry = this.#entry(place, position);
+		const length = this.#file.u32(entry + NAME.length);
+		this.#file.copy(this.#at.blobs + this.#file.u32(entry + NAME.blob), length, into, at);
+		return length;
+	}
+
 	/** As `nameAt`, without the name. */
 	childAt(place: RecordOffset, position: number): RecordOffset {
 		return this.placeOf(this.#file.u32(this.#entry(place, position) + NAME.node));

@@ -148,8 +148,8 @@ class IndexWriter {
 		this.#addBlob(base.target(place), bytes, record + NODE.target, record + NODE.targetBytes);
 		this.#addBlob(base.packedXattrs(place), bytes, record + NODE.xattrs, record + NODE.xattrsBytes);
 		for (let position = 0; position < base.nameCount(place); position++) {
-			const {name, place: child} = base.nameAt(place, position);
-			this.#addName(name, this.#files.numberAt(child));
+			const length = base.copyName(place, position, this.#blobs, this.#blobBytes);
+			this.#addName(length, this.#files.numberAt(base.childAt(place, position)));
 		}
 	}
 
@@ -165,14 +165,17 @@ class IndexWriter {
 		// latin1 strings compare as their bytes do.
 		for (const name of [...(children?.keys() ?? [])].sort()) {
 			const number = this.#files.numberOf(children!.get(name)!);
-			if (number !== undefined) this.#addName(Buffer.from(name, 'latin1'), number);
+			if (number !== undefined) this.#addName(this.#blobs.write(name, this.#blobBytes, 'latin1'), number);
 		}
 	}
 
-	#addName(name: Buffer, number: number): void {
+	/** @param length of the name, which stands behind the last blob already */
+	#addName(length: number, number: number): void {
 		const entry = this.#nameCount++ * NAME_BYTES;
 		this.#names.writeUInt32LE(number, entry + NAME.node);
-		this.#addBlob(name, this.#names, entry + NAME.blob, entry + NAME.length);
+		this.#names.writeUInt32LE(this.#blobBytes, entry + NAME.blob);
+		this.#names.writeUInt32LE(length, entry + NAME.length);
+		this.#blobBytes += length;
 	}
 
 	/** @param offsetAt where in `owner` its offset is written; `lengthAt` likewise */
