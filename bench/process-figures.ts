@@ -22,7 +22,7 @@ export const processorMs = (pid: number): number => {
 
 /** Argument of a process → the program that the table names. */
 const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
-	[/hekafsd\.js|launcher-process\.js/, 'hekafsd'],
+	[/hekafsd\.js|launcher-process\.m?js/, 'hekafsd'],
 	[/--process-name brick/, 'brick'],
 	[/--process-name fuse/, 'private mount'],
 ];

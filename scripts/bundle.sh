@@ -8,8 +8,7 @@ cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 entries=(
 	daemon/hekafsd commands/hfs-config doctor/try-xattr
 	programs/launcher-process plugins/runner-process echo/echo-process
-	overlay/serving-thread overlay/root-thread overlay/pin-thread
-	fuse/blocking-thread backing/backing-thread copy/snapshot-thread
+	overlay/serving-thread overlay/root-thread copy/snapshot-thread
 )
 entries=("${entries[@]/%/.js}")
 
@@ -20,13 +19,26 @@ rm -rf dist/bin.new
 # koffi stays a package: it loads its native part from there. That of msgpackr is optional, and looking for it takes child_process and
 # all that belongs to it along, into each thread.
 node_modules/.bin/esbuild "${entries[@]/#/dist/src/}" --bundle --splitting --format=esm --platform=node --target=node20.19 \
-	--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --outdir=dist/bin.new --log-level=warning
+	--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --out-extension:.js=.mjs \
+	 --outdir=dist/bin.new --log-level=warning
 # One character beyond Latin-1, and V8 keeps all of a file with two bytes for each: in every thread that loads it. Comments have them.
-sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.js
-if grep -nP '[^\x00-\xFF]' dist/bin.new/*.js; then
+sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.mjs
+if grep -nP '[^\x00-\xFF]' dist/bin.new/*.mjs; then
 	echo 'bundle.sh: write these characters as escapes' >&2
 	exit 1
 fi
+
+# libuv reads the size of its pool once, and Node uses the pool to load an ES module. So the commands begin as CommonJS. (ADR-0084)
+echo '{"type": "commonjs"}' >dist/bin.new/package.json
+cat >dist/bin.new/hekafsd.js <<'END'
+#!/usr/bin/env node
+// Calls that hang in a mount can take 13 threads, and name lookups 16. The first call starts the pool; no other program is to get its size.
+process.env.UV_THREADPOOL_SIZE = '32';
+require('node:fs').access('/', () => undefined);
+delete process.env.UV_THREADPOOL_SIZE;
+import('./hekafsd.mjs');
+END
+printf '%s\n' '#!/usr/bin/env node' "import('./hfs-config.mjs');" >dist/bin.new/hfs-config.js
 chmod +x dist/bin.new/{hekafsd,hfs-config}.js
 rm -rf dist/bin
 mv dist/bin.new dist/bin

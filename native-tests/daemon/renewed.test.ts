@@ -190,13 +190,18 @@ nativeTest(['root', 'fuse'], 'kill -9 while there are two anchors: one goes, the
 
 /** As on a very slow machine: the start has taken a minute, and the first look at the mount misses its deadline. */
 const STARTED_LONG_AGO = `const {now} = performance; performance.now = () => now.call(performance) + 60_000;`;
-const STARTS_SLOWLY = 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2500);';
+const LISTS_SLOWLY = `const fs = require('node:fs/promises'), {readdir} = fs, later = require('node:timers/promises').setTimeout;
+let first;
+fs.readdir = async (path, ...rest) => {
+	if (String(path).startsWith('/proc/self/fd/')) await (first ??= later(2500));
+	return readdir(path, ...rest);
+};`;
 
 nativeTest(['root', 'fuse'], 'kill -9, and the next hekafsd starts slowly: writers wait for it', async t => {
 	await everythingGoesOn(t, {times: 1, env: WHILE_KILLED}, async (daemon, running) => {
 		const program = copyBuild(path.join(daemon.directory, 'slow'));
 		prepend(program, STARTED_LONG_AGO);
-		prepend(path.join(path.dirname(program), 'backing-thread.js'), STARTS_SLOWLY);
+		prepend(program, LISTS_SLOWLY);
 		running.child.kill('SIGKILL');
 		await running.ended;
 		const next = await daemon.start({}, {program});

@@ -18,7 +18,7 @@ export const makeIncompatible = (program: string): void => {
 	for (const name of readdirSync(bin)) {
 		const text = readFileSync(path.join(bin, name), 'utf8');
 		const changed = text.replace(/^(var FORMAT = )(\d+);$/m, '$1$2$2;');
-		writeFileSync(path.join(bin, name), name === 'serving-thread.js' ? `${text}\n// another\n` : changed);
+		writeFileSync(path.join(bin, name), name === 'serving-thread.mjs' ? `${text}\n// another\n` : changed);
 	}
 };
 

@@ -2,10 +2,33 @@
  * Reaches what is below a root without following symbolic links on the way. Users own directories there: at any moment one of them could
  * put a link in the place of a directory, and lead root elsewhere.
  */
-import {errnoName} from '../posix/errno.ts';
+import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
-import {componentsOf, parentOf, SLASH, systemError} from './files.ts';
+
+/** Paths below the root of a backing are bytes: names need not be UTF-8. */
+export const SLASH = 0x2f;
+/** No path is deeper: PATH_MAX / 2. */
+const DEPTH_MAX = 2048;
+
+/** The names on the path; none for the root. @throws Error EINVAL for a path that may lead out of the root */
+export const componentsOf = (path: Uint8Array): Uint8Array[] => {
+	const parts: Uint8Array[] = [];
+	let start = 0;
+	for (let at = 0; at <= path.length; at++) {
+		if (at < path.length && path[at] !== SLASH) continue;
+		if (at > start) parts.push(path.subarray(start, at));
+		start = at + 1;
+	}
+	const text = parts.map(part => Buffer.from(part).toString('latin1'));
+	if (text.includes('..') || text.includes('.') || parts.length > DEPTH_MAX || path.includes(0))
+		throw systemError('EINVAL', 'not a path below the root');
+	return parts;
+};
+
+/** The path without its last name. */
+export const parentOf = (path: Uint8Array): Uint8Array =>
+	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
 const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
 
@@ -15,7 +38,7 @@ const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
  * @param path from there, as bytes
  * @returns a descriptor or a negative errno
  */
-export const openBeneath = (root: number, path: Uint8Array, flags: number): number => {
+const openBeneath = (root: number, path: Uint8Array, flags: number): number => {
 	const parts = componentsOf(path);
 	let fd = openat(root, cstring('.'), DIRECTORY);
 	for (const [i, part] of parts.entries()) {

@@ -1,38 +1,42 @@
 /**
- * What can be done in a backing directory: synchronous calls that may hang, run in backing-thread.ts. Paths are relative to
- * the root. Everything goes through one descriptor of the root, so that no call ever falls through to the directory below
- * when the mount has gone. Failures are thrown as Node's system errors.
+ * What can be done in a backing directory. Each call may hang, and backing.ts makes one at a time. Paths are relative to the root.
+ * Everything goes through one descriptor of the root, so that no call ever falls through to the directory below when the mount has gone.
+ * Failures are Node's system errors.
  */
 import {createHash, randomBytes} from 'node:crypto';
-import * as fs from 'node:fs';
+import {type BigIntStats} from 'node:fs';
+import * as fs from 'node:fs/promises';
 import {posix as paths} from 'node:path';
 import {LRUCache} from 'lru-cache';
-import {errnoName, ERRNO} from '../posix/errno.ts';
-import {stateFrom, type StateOfFile, statx, STATX_SIZE} from '../posix/statx.ts';
-import {close, O} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
-import {F, OFFSET_MAX, ofdSetLock} from '../posix/locks.ts';
-import {linkat, lookAgain, renameat2, unlinkat} from '../posix/names.ts';
-import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
-import {openBeneath} from './beneath.ts';
+import {ERRNO, isCode, systemError} from '../posix/errno.ts';
+import {close as closeAtOnce, O} from '../posix/files.ts';
+import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
+import {stateFrom, type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
+import {componentsOf, parentOf, SLASH} from './beneath.ts';
 import {
 	attributeOf,
 	attributesOf,
 	byDirectory,
-	componentsOf,
+	close,
 	contentOf,
+	fstat,
+	fsync,
 	GrowingFiles,
-	isCode,
 	isMissing,
 	makeUnlessDenied,
+	makeUnlessTaken,
 	moveDirectory,
 	moveLink,
+	open,
+	openBeneath,
 	openExistingOrNew,
 	orNull,
-	parentOf,
+	orThrow,
+	readInto,
 	readWhole,
-	SLASH,
-	systemError,
+	removeTree,
+	succeeds,
 	unless,
 	unlessBroken,
 	withDescriptor,
@@ -112,7 +116,9 @@ interface NamedFile {
 	readonly ino: string;
 }
 
-const {O_RDONLY, O_RDWR, O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK} = fs.constants;
+/** O_NONBLOCK: a FIFO in the file's place must not block. */
+const READING = O.RDONLY | O.NOFOLLOW | O.NONBLOCK;
+const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 const S_IFREG = 0o100000;
@@ -128,12 +134,24 @@ const CONTENTS_MAX = 32_768;
 /** What AFR says of a name for which it finds several files. */
 const UNREADABLE = new Set([-ERRNO.EIO, -ERRNO.ENOTCONN]);
 
-const kindOf = (stat: fs.BigIntStats): FileStat['kind'] =>
+const kindOf = (stat: BigIntStats): FileStat['kind'] =>
 	stat.isFile() ? 'file' : stat.isDirectory() ? 'directory' : stat.isSymbolicLink() ? 'symlink' : 'other';
 
 const inoText = (ino: bigint): string => BigInt.asUintN(64, ino).toString(16).padStart(16, '0');
 
-/** One backing directory; lives in one thread. */
+/** The path of a name in an open directory. */
+const pathIn = (directory: number, name: Uint8Array): Buffer =>
+	Buffer.concat([Buffer.from(`/proc/self/fd/${directory}/`), name]);
+
+const lstatOrNull = async (path: string | Buffer): Promise<BigIntStats | null> =>
+	orNull(fs.lstat(path, {bigint: true}));
+
+const hasIno = async (path: Buffer, ino: string): Promise<boolean> => {
+	const stat = await lstatOrNull(path);
+	return stat !== null && inoText(stat.ino) === ino;
+};
+
+/** One backing directory. A call must have ended before the next one begins: they share buffers and descriptors. */
 export class BackingDirectory {
 	readonly #root: string;
 	readonly #device: bigint | undefined;
@@ -150,7 +168,8 @@ export class BackingDirectory {
 		ttl: KEPT_MS,
 		// Without a timer for each answer.
 		ttlResolution: 0,
-		dispose: fd => fs.closeSync(fd),
+		// With O_PATH the filesystem is not asked.
+		dispose: fd => void closeAtOnce(fd),
 	});
 
 	/** @param device st_dev that the root must have: anything else is not the mount that was meant */
@@ -159,103 +178,93 @@ export class BackingDirectory {
 		this.#device = device;
 	}
 
-	/**
-	 * Opened by the first call that succeeds in it, never again: a later mount at the same place is another backing. By node:fs, not by
-	 * `openMountedRoot`: Node closes what it knows of when the thread is ended.
-	 */
-	#openRoot(): number {
+	/** Opened by the first call that succeeds in it, never again: a later mount at the same place is another backing. */
+	async #openRoot(): Promise<number> {
 		if (this.#rootFd !== undefined) return this.#rootFd;
-		let fd;
+		const fd = await orNull(open(this.#root, O.PATH | O.DIRECTORY));
+		// A root that is missing must not look like a file that is missing.
+		if (fd === null) throw systemError('ENOTCONN', `no directory ${this.#root}`);
 		try {
-			fd = fs.openSync(this.#root, O.PATH | O.DIRECTORY);
-		} catch (error) {
-			// A root that is missing must not look like a file that is missing.
-			if (isCode(error, 'ENOENT', 'ENOTDIR')) throw systemError('ENOTCONN', `no directory ${this.#root}`);
-			throw error;
-		}
-		try {
-			if (this.#device !== undefined && fs.fstatSync(fd, {bigint: true}).dev !== this.#device)
+			if (this.#device !== undefined && (await fstat(fd, {bigint: true})).dev !== this.#device)
 				throw systemError('ENOTCONN', `the expected filesystem is not mounted on ${this.#root}`);
 		} catch (error) {
-			fs.closeSync(fd);
+			await close(fd);
 			throw error;
 		}
 		this.#rootFd = fd;
 		return fd;
 	}
 
-	#path(path: string): string {
+	async #path(path: string): Promise<string> {
 		const clean = paths.normalize(path === '' ? '.' : path);
 		if (paths.isAbsolute(clean) || clean === '..' || clean.startsWith('../') || clean.includes('\0'))
 			throw systemError('EINVAL', `not a path below the root: ${path}`);
-		return `/proc/self/fd/${this.#openRoot()}/${clean}`;
+		return `/proc/self/fd/${await this.#openRoot()}/${clean}`;
 	}
 
 	/** As `#path`, but first has the kernel look the name up again: its dentry for a private mount may be 0.1 s old. */
-	#newest(path: string): string {
-		const full = this.#path(path);
+	async #newest(path: string): Promise<string> {
+		const full = await this.#path(path);
 		// An error is ignored here: the caller's next system call on this path reports it.
-		lookAgain(AT_FDCWD, cstring(full));
+		await pooled.lookAgain(AT_FDCWD, full);
 		return full;
 	}
 
 	/** Runs `use` with a descriptor of what the path names, as `openBeneath` finds it; null when there is no such thing. */
-	#beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => T): T | null {
-		const fd = openBeneath(this.#openRoot(), path, flags);
+	async #beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
+		const fd = await openBeneath(await this.#openRoot(), path, flags);
 		if (isMissing(fd)) return null;
-		if (fd < 0) throw systemError(errnoName(fd), Buffer.from(path).toString());
+		orThrow(fd, Buffer.from(path).toString());
 		try {
-			return use(fd);
+			return await use(fd);
 		} finally {
-			close(fd);
+			if ((flags & O.PATH) === 0) await pooled.close(fd);
+			else closeAtOnce(fd);
 		}
 	}
 
-	#syncParent(path: string): void {
-		withDescriptor(paths.dirname(this.#path(path)), O_RDONLY | O_DIRECTORY, 0, fd => fs.fsyncSync(fd));
+	async #syncParent(path: string): Promise<void> {
+		await withDescriptor(open(paths.dirname(await this.#path(path)), O.RDONLY | O.DIRECTORY), fsync);
 	}
 
 	/** A name beside `path` that nobody else uses. Without the file's own name, which may be as long as a name can be. */
-	#temporary(path: string): string {
+	async #temporary(path: string): Promise<string> {
 		const name = `.${process.pid}-${randomBytes(6).toString('hex')}.tmp`;
 		return this.#path(paths.join(paths.dirname(path), name));
 	}
 
 	/** @returns names in a directory, sorted; null when it is missing */
-	list(path: string): readonly string[] | null {
-		return orNull(() => fs.readdirSync(this.#path(path)).sort());
+	async list(path: string): Promise<readonly string[] | null> {
+		return (await orNull(fs.readdir(await this.#path(path))))?.sort() ?? null;
 	}
 
 	/** @returns null when the file is missing. Throws EFBIG when it is longer, EINVAL when it is no regular file */
-	read(path: string, maxBytes: number): Buffer | null {
-		const full = this.#newest(path);
-		// O_NONBLOCK: a fifo in that place must not block the thread.
-		return orNull(() =>
-			withDescriptor(full, O_RDONLY | O_NOFOLLOW | O_NONBLOCK, 0, fd => readWhole(fd, maxBytes, path)),
-		);
+	async read(path: string, maxBytes: number): Promise<Buffer | null> {
+		const full = await this.#newest(path);
+		return orNull(withDescriptor(open(full, READING), async fd => readWhole(fd, maxBytes, path)));
 	}
 
 	/** At most `maxBytes` from `offset` on; empty at the end; null when there is no such file. */
-	readAt(path: string, offset: number, maxBytes: number): Buffer | null {
-		const full = this.#path(path);
+	async readAt(path: string, offset: number, maxBytes: number): Promise<Buffer | null> {
+		const full = await this.#path(path);
 		// A reader that follows a growing file is usually at its end. Then the file need not be opened.
-		const attributes = this.#nowAt(path);
+		const attributes = await this.#nowAt(path);
 		const end = attributes === undefined ? Infinity : stateFrom(attributes).size;
 		if (end <= offset) return Buffer.alloc(0);
-		return orNull(() =>
-			withDescriptor(full, O_RDONLY | O_NOFOLLOW | O_NONBLOCK, 0, fd => {
-				const into = Buffer.allocUnsafe(maxBytes);
+		return orNull(
+			withDescriptor(open(full, READING), async fd => {
+				const into = Buffer.allocUnsafe(Math.min(maxBytes, end - offset));
 				let size = 0;
-				for (let n = 1; n > 0 && size < maxBytes && offset + size < end; size += n)
-					n = fs.readSync(fd, into, size, maxBytes - size, offset + size);
+				for (let n = 1; n > 0 && size < into.length; size += n)
+					n = await readInto(fd, into.subarray(size), offset + size);
 				return into.subarray(0, size);
 			}),
 		);
 	}
 
 	/** Of the name itself, not of what a link points to; null when it is missing. */
-	stat(path: string): FileStat | null {
-		const stat = orNull(() => fs.lstatSync(this.#newest(path), {bigint: true}));
+	async stat(path: string): Promise<FileStat | null> {
+		const stat = await lstatOrNull(await this.#newest(path));
 		if (stat === null) return null;
 		return {
 			kind: kindOf(stat),
@@ -269,8 +278,8 @@ export class BackingDirectory {
 		};
 	}
 
-	statfs(): Space {
-		const s = fs.statfsSync(this.#path(''));
+	async statfs(): Promise<Space> {
+		const s = await fs.statfs(await this.#path(''));
 		return {
 			totalBytes: s.blocks * s.bsize,
 			availableBytes: s.bavail * s.bsize,
@@ -280,13 +289,13 @@ export class BackingDirectory {
 	}
 
 	/** As `read`, for files that are read again and again: one that has not changed costs one request to the servers instead of five. */
-	readAgain(path: string, maxBytes: number): Buffer | null {
-		return this.#remembered.get(path, this.#nowAt(path), () => this.read(path, maxBytes));
+	async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
+		return this.#remembered.get(path, await this.#nowAt(path), async () => this.read(path, maxBytes));
 	}
 
 	/** `list`, as `readAgain`. */
-	listAgain(path: string): readonly string[] | null {
-		return this.#remembered.get(path, this.#nowAt(path), () => this.list(path));
+	async listAgain(path: string): Promise<readonly string[] | null> {
+		return this.#remembered.get(path, await this.#nowAt(path), async () => this.list(path));
 	}
 
 	/**
@@ -294,49 +303,51 @@ export class BackingDirectory {
 	 * no such directory. While no name in the directory changes, it is asked only every `keptMs` whether a file has: one that is
 	 * replaced changes its directory, one that is written in place does not.
 	 */
-	filesAgain(
+	async filesAgain(
 		path: string,
 		maxBytes: number,
 		maxFiles: number,
 		keptMs: number,
-	): readonly FileContent[] | null {
+	): Promise<readonly FileContent[] | null> {
 		const denied: string[] = [];
-		const attributes = this.#nowAt(path);
-		const files = (): FileContent[] | null =>
-			this.#remembered
-				.get(path, attributes, () => this.list(path))
-				?.filter(name => !name.startsWith('.'))
-				.slice(0, maxFiles)
-				.flatMap(name => {
-					// Removed since it was listed, or denied while a server comes or goes: nothing to remember.
-					const content = this.readAgain(`${path}/${name}`, maxBytes);
-					if (content !== null) return [{name, content}];
-					denied.push(name);
-					return [];
-				}) ?? null;
-		const found = this.#remembered.get(`${path}/`, attributes, files, keptMs);
+		const attributes = await this.#nowAt(path);
+		const readAll = async (): Promise<FileContent[] | null> => {
+			const names = await this.#remembered.get(path, attributes, async () => this.list(path));
+			if (names === null) return null;
+			const files: FileContent[] = [];
+			for (const name of names.filter(each => !each.startsWith('.')).slice(0, maxFiles)) {
+				const content = await this.readAgain(`${path}/${name}`, maxBytes);
+				// Removed since it was listed, or denied while a server comes or goes: nothing to remember.
+				if (content === null) denied.push(name);
+				else files.push({name, content});
+			}
+			return files;
+		};
+		const found = await this.#remembered.get(`${path}/`, attributes, readAll, keptMs);
 		if (denied.length > 0) this.#remembered.forget(`${path}/`);
 		return found;
 	}
 
 	/** The attributes of a name as they are now; undefined when there is none, or nobody can tell. */
-	#nowAt(path: string): Buffer | undefined {
+	async #nowAt(path: string): Promise<Buffer | undefined> {
 		const {dir, base} = paths.parse(path);
-		const directory = this.#askedIn(dir);
-		const name = cstring(base === '' ? '.' : base);
-		return directory !== undefined &&
-			lookAgain(directory, name) === 0 &&
-			statx(directory, name, AT.SYMLINK_NOFOLLOW, this.#attributes) === 0
-			? this.#attributes
-			: undefined;
+		const directory = await this.#askedIn(dir);
+		const isThere = directory !== undefined && (await this.#lookAnew(directory, base === '' ? '.' : base));
+		return isThere ? this.#attributes : undefined;
+	}
+
+	/** Asks the servers for a name, which the kernel may know as it was a moment ago. @returns whether `#attributes` has its attributes */
+	async #lookAnew(directory: number, name: Uint8Array | string): Promise<boolean> {
+		if ((await pooled.lookAgain(directory, name)) < 0) return false;
+		return (await pooled.statx(directory, cstring(name), AT.SYMLINK_NOFOLLOW, this.#attributes)) === 0;
 	}
 
 	/** A descriptor of a directory; undefined when it can't be opened: whoever goes on by the path gets the error. */
-	#askedIn(directory: string): number | undefined {
+	async #askedIn(directory: string): Promise<number | undefined> {
 		const known = this.#asked.get(directory);
 		if (known !== undefined) return known;
 		try {
-			const fd = fs.openSync(this.#path(directory), O.PATH | O.DIRECTORY | O.NOFOLLOW);
+			const fd = await open(await this.#path(directory), DIRECTORY);
 			this.#asked.set(directory, fd);
 			return fd;
 		} catch {
@@ -346,19 +357,18 @@ export class BackingDirectory {
 
 	/**
 	 * What is found under each path, no symbolic link followed on the way; null where nothing is, or nobody can tell.
-	 * @param paths a character for each byte: thousands of strings come to this thread in far less time than as many arrays
+	 * @param paths a character for each byte
 	 */
-	states(paths: readonly string[]): ReadonlyArray<StateOfFile | null> {
+	async states(paths: readonly string[]): Promise<ReadonlyArray<StateOfFile | null>> {
 		const found: Array<StateOfFile | null> = paths.map(() => null);
 		// What changes together is mostly in a few directories: each is opened once.
 		for (const [directory, indexes] of byDirectory(paths))
-			unlessBroken(() =>
-				this.#beneath(Buffer.from(directory, 'latin1'), O.PATH | O.DIRECTORY | O.NOFOLLOW, fd => {
+			await unlessBroken(
+				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
 					for (const i of indexes) {
 						const name = componentsOf(Buffer.from(paths[i]!, 'latin1')).at(-1);
-						found[i] = unlessBroken(() => this.#stateIn(fd, name ?? DOT));
+						found[i] = await unlessBroken(this.#stateIn(fd, name ?? DOT));
 					}
-					return null;
 				}),
 			);
 		return found;
@@ -370,10 +380,10 @@ export class BackingDirectory {
 	 * @param from `next` of the part before; empty: from the first name on
 	 * @param limitMs when to end; one name is looked at in any case
 	 */
-	entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): DirectoryPart | null {
+	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPart | null> {
 		const beganMs = performance.now();
-		return this.#beneath(path, O.PATH | O.DIRECTORY | O.NOFOLLOW, fd => {
-			const names = orNull(() => fs.readdirSync(`/proc/self/fd/${fd}`, {encoding: 'buffer'})) ?? [];
+		return this.#beneath(path, DIRECTORY, async fd => {
+			const names = (await orNull(fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'}))) ?? [];
 			// Each part takes the names anew, and must get on however long that takes.
 			const endMs = Math.max(beganMs + limitMs, performance.now() + limitMs / 10);
 			// Names come and go between two parts: only their order says which were looked at.
@@ -381,7 +391,7 @@ export class BackingDirectory {
 			const entries: Dirent[] = [];
 			for (const [i, name] of left.entries()) {
 				if (i > 0 && performance.now() >= endMs) return {entries, next: name};
-				const state = this.#stateIn(fd, name);
+				const state = await this.#stateIn(fd, name);
 				if (state === null) continue;
 				const isDirectory = (state.mode & S_IFMT) === S_IFDIR;
 				const stamp = stampFrom(this.#attributes, state);
@@ -392,87 +402,86 @@ export class BackingDirectory {
 	}
 
 	/** Leaves its attributes in `#attributes`. */
-	#stateIn(directory: number, name: Uint8Array): StateOfFile | null {
+	async #stateIn(directory: number, name: Uint8Array): Promise<StateOfFile | null> {
 		const flags = AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT;
-		const result = statx(directory, cstring(name), flags, this.#attributes);
+		const result = await pooled.statx(directory, cstring(name), flags, this.#attributes);
 		if (isMissing(result)) return null;
-		if (result < 0) throw systemError(errnoName(result), 'statx');
+		orThrow(result, 'statx');
 		return stateFrom(this.#attributes);
 	}
 
 	/** Replaces a file as a whole, durably: readers see the old content or the new. */
-	writeAtomic(path: string, data: string | Uint8Array, mode: number): void {
-		const temporary = this.#temporary(path);
+	async writeAtomic(path: string, data: string | Uint8Array, mode: number): Promise<void> {
+		const temporary = await this.#temporary(path);
 		try {
-			writeNew(temporary, data, mode);
-			fs.renameSync(temporary, this.#path(path));
+			await writeNew(temporary, data, mode);
+			await fs.rename(temporary, await this.#path(path));
 		} catch (error) {
-			orNull(() => fs.unlinkSync(temporary));
+			await orNull(fs.unlink(temporary));
 			throw error;
 		}
-		this.#syncParent(path);
+		await this.#syncParent(path);
 	}
 
 	/** Creates a file, whole and durable, unless the name exists. @returns whether it did; of several callers one wins */
-	writeExclusive(path: string, data: string | Uint8Array, mode: number): boolean {
-		const temporary = this.#temporary(path);
+	async writeExclusive(path: string, data: string | Uint8Array, mode: number): Promise<boolean> {
+		const temporary = await this.#temporary(path);
 		try {
-			writeNew(temporary, data, mode);
-			const full = this.#path(path);
-			if (!unless(['EEXIST'], () => makeUnlessDenied(full, () => fs.linkSync(temporary, full)))) return false;
+			await writeNew(temporary, data, mode);
+			const full = await this.#path(path);
+			if (!(await makeUnlessTaken(full, async () => fs.link(temporary, full)))) return false;
 		} finally {
-			orNull(() => fs.unlinkSync(temporary));
+			await orNull(fs.unlink(temporary));
 		}
-		this.#syncParent(path);
+		await this.#syncParent(path);
 		return true;
 	}
 
 	/** As `GrowingFiles.append`. */
-	append(path: string, data: Uint8Array, mode: number): number {
-		return this.#growing.append(this.#path(path), data, mode);
+	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
+		return this.#growing.append(await this.#path(path), data, mode);
 	}
 
 	/** Sets the time of the last change to now. */
-	touch(path: string): void {
+	async touch(path: string): Promise<void> {
 		const nowS = Date.now() / 1000;
-		fs.utimesSync(this.#path(path), nowS, nowS);
+		await fs.utimes(await this.#path(path), nowS, nowS);
 	}
 
 	/** Brings what was written in a file to disk. */
-	sync(path: string): void {
-		withDescriptor(this.#path(path), O_RDONLY, 0, fd => fs.fsyncSync(fd));
+	async sync(path: string): Promise<void> {
+		await withDescriptor(open(await this.#path(path), O.RDONLY), fsync);
 	}
 
 	/** @returns false when there is something of that name already */
-	mkdir(path: string, mode: number): boolean {
-		const full = this.#path(path);
-		if (!unless(['EEXIST'], () => makeUnlessDenied(full, () => fs.mkdirSync(full, {mode})))) return false;
-		fs.chmodSync(full, mode);
-		this.#syncParent(path);
+	async mkdir(path: string, mode: number): Promise<boolean> {
+		const full = await this.#path(path);
+		if (!(await makeUnlessTaken(full, async () => fs.mkdir(full, {mode})))) return false;
+		await fs.chmod(full, mode);
+		await this.#syncParent(path);
 		return true;
 	}
 
 	/** Makes a symbolic link, durably. Throws EEXIST when there is something of that name. */
-	symlink(target: string, path: string): void {
-		const full = this.#path(path);
-		makeUnlessDenied(full, () => fs.symlinkSync(target, full));
-		this.#syncParent(path);
+	async symlink(target: string, path: string): Promise<void> {
+		const full = await this.#path(path);
+		await makeUnlessDenied(full, async () => fs.symlink(target, full));
+		await this.#syncParent(path);
 	}
 
 	/** Changes the owner of the name itself, not of what a link points to. */
-	chown(path: string, uid: number, gid: number): void {
-		fs.lchownSync(this.#path(path), uid, gid);
+	async chown(path: string, uid: number, gid: number): Promise<void> {
+		await fs.lchown(await this.#path(path), uid, gid);
 	}
 
 	/** Removes a file or an empty directory, or a whole tree. @returns false when there was none */
-	remove(path: string, options: {readonly recursive?: boolean} = {}): boolean {
-		const full = this.#path(path);
-		const stat = orNull(() => fs.lstatSync(full));
+	async remove(path: string, options: {readonly recursive?: boolean} = {}): Promise<boolean> {
+		const full = await this.#path(path);
+		const stat = await lstatOrNull(full);
 		if (stat === null) return false;
-		if (options.recursive === true) fs.rmSync(full, {recursive: true, force: true});
-		else if (stat.isDirectory()) fs.rmdirSync(full);
-		else fs.unlinkSync(full);
-		this.#syncParent(path);
+		if (options.recursive === true) await removeTree(Buffer.from(full));
+		else await (stat.isDirectory() ? fs.rmdir(full) : fs.unlink(full));
+		await this.#syncParent(path);
 		return true;
 	}
 
@@ -482,29 +491,28 @@ export class BackingDirectory {
 	 * @param ino 16 hexadecimal digits
 	 * @returns whether it did
 	 */
-	removeIfSame(path: Uint8Array, ino: string): boolean {
-		const name = cstring(componentsOf(path).at(-1) ?? DOT);
-		const isIt = (directory: number, what: CString): boolean =>
-			// The kernel may know the name as it was a moment ago.
-			lookAgain(directory, what) === 0 &&
-			statx(directory, what, AT.SYMLINK_NOFOLLOW, this.#attributes) === 0 &&
-			stateFrom(this.#attributes).ino === ino;
-		const removed = this.#beneath(parentOf(path), O.PATH | O.DIRECTORY | O.NOFOLLOW, directory => {
-			if (!isIt(directory, name)) return false;
-			if ((stateFrom(this.#attributes).mode & S_IFMT) === S_IFDIR)
-				return unlinkat(directory, name, AT.REMOVEDIR) === 0;
-			const aside = cstring(`.hekafs/returned-${ino}`);
-			const root = this.#openRoot();
-			const moved = renameat2(directory, name, root, aside);
-			if (moved < 0) throw systemError(errnoName(moved), Buffer.from(path).toString());
-			const same = isIt(root, aside);
-			const back = same ? 0 : linkat(root, aside, directory, name);
-			// A directory that has just got the name can't be linked.
-			if (back === -ERRNO.EPERM && renameat2(root, aside, directory, name) === 0) return false;
-			// EEXIST: a third file has the name by now, so the one that was moved aside counts as replaced, and is removed.
-			if (back < 0 && back !== -ERRNO.EEXIST)
-				throw systemError(errnoName(back), 'a file that was moved aside');
-			unlinkat(root, aside);
+	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
+		const name = componentsOf(path).at(-1) ?? DOT;
+		const isIt = async (directory: number, what: Uint8Array): Promise<boolean> =>
+			(await this.#lookAnew(directory, what)) && stateFrom(this.#attributes).ino === ino;
+		const removed = await this.#beneath(parentOf(path), DIRECTORY, async directory => {
+			if (!(await isIt(directory, name))) return false;
+			const place = pathIn(directory, name);
+			if ((stateFrom(this.#attributes).mode & S_IFMT) === S_IFDIR) return succeeds(fs.rmdir(place));
+			const root = await this.#openRoot();
+			const asideName = Buffer.from(`.hekafs/returned-${ino}`);
+			const aside = pathIn(root, asideName);
+			await fs.rename(place, aside);
+			const same = await isIt(root, asideName);
+			try {
+				// EEXIST: a third file has the name by now, so the one that was moved aside counts as replaced, and is removed.
+				if (!same) await unless(['EEXIST'], fs.link(aside, place));
+			} catch (error) {
+				// A directory that has just got the name can't be linked.
+				if (isCode(error, 'EPERM') && (await succeeds(fs.rename(aside, place)))) return false;
+				throw error;
+			}
+			await succeeds(fs.unlink(aside));
 			return same;
 		});
 		return removed ?? false;
@@ -515,27 +523,31 @@ export class BackingDirectory {
 	 * directory by mkdir(2), as GlusterFS has no RENAME_NOREPLACE.
 	 * @returns false when there is something else of that name; nothing was changed then
 	 */
-	moveNew(from: string, to: string): boolean {
-		const [source, target] = [this.#path(from), this.#path(to)];
-		const isDirectory = fs.lstatSync(source).isDirectory();
-		if (!(isDirectory ? moveDirectory(source, target) : moveLink(source, target))) return false;
-		this.#syncParent(to);
-		if (paths.dirname(from) !== paths.dirname(to)) this.#syncParent(from);
+	async moveNew(from: string, to: string): Promise<boolean> {
+		const [source, target] = [await this.#path(from), await this.#path(to)];
+		const move = (await fs.lstat(source)).isDirectory() ? moveDirectory : moveLink;
+		if (!(await move(source, target))) return false;
+		await this.#syncParent(to);
+		if (paths.dirname(from) !== paths.dirname(to)) await this.#syncParent(from);
 		return true;
 	}
 
 	/** @returns null when the file has no such attribute */
-	getxattr(path: string, name: string): Buffer | null {
+	async getxattr(path: string, name: string): Promise<Buffer | null> {
 		const value = Buffer.alloc(XATTR_SIZE_MAX);
-		const size = lgetxattr(cstring(this.#path(path)), cstring(name), value);
-		if (size >= 0) return value.subarray(0, size);
-		if (size === -ERRNO.ENODATA) return null;
-		throw systemError(errnoName(size), `getxattr ${name} of ${path}`);
+		const size = await pooled.lgetxattr(cstring(await this.#path(path)), cstring(name), value, value.length);
+		return size === -ERRNO.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
-	setxattr(path: string, name: string, value: Uint8Array): void {
-		const result = lsetxattr(cstring(this.#path(path)), cstring(name), Buffer.from(value));
-		if (result < 0) throw systemError(errnoName(result), `setxattr ${name} of ${path}`);
+	async setxattr(path: string, name: string, value: Uint8Array): Promise<void> {
+		const result = await pooled.lsetxattr(
+			cstring(await this.#path(path)),
+			cstring(name),
+			value,
+			value.length,
+			0,
+		);
+		orThrow(result, `setxattr ${name} of ${path}`);
 	}
 
 	/**
@@ -545,18 +557,18 @@ export class BackingDirectory {
 	 * @returns for the first paths, as many as there was time for; null where there is no such file, it is larger, can't be read, or was
 	 * changed while it was read
 	 */
-	keep(
+	async keep(
 		paths: readonly Uint8Array[],
 		directory: string,
 		maxBytes: number,
 		limitMs: number,
-	): ReadonlyArray<KeptFile | null> {
+	): Promise<ReadonlyArray<KeptFile | null>> {
 		const endMs = performance.now() + limitMs;
 		const kept: Array<KeptFile | null> = [];
 		for (const path of paths) {
 			if (kept.length > 0 && performance.now() >= endMs) break;
 			try {
-				kept.push(this.#keepOne(path, directory, maxBytes));
+				kept.push(await this.#keepOne(path, directory, maxBytes));
 			} catch (error) {
 				// The caller gets what was kept so far, and this error when it asks for the rest.
 				if (kept.length > 0) break;
@@ -566,24 +578,23 @@ export class BackingDirectory {
 		return kept;
 	}
 
-	#keepOne(path: Uint8Array, directory: string, maxBytes: number): KeptFile | null {
-		const found = unlessBroken(() => this.#readAtRest(path, maxBytes));
+	async #keepOne(path: Uint8Array, directory: string, maxBytes: number): Promise<KeptFile | null> {
+		const found = await unlessBroken(this.#readAtRest(path, maxBytes));
 		if (found === null) return null;
 		const {content, ...state} = found;
 		const hash = createHash('sha256').update(content).digest('hex');
-		const object = `${directory}/${hash}`;
-		const full = this.#path(object);
+		const full = await this.#path(`${directory}/${hash}`);
 		// Written in place: a temporary name would mean twice as many changes on all servers. A file that was cut off is shorter, so it is
 		// written again here, and readers compare the content with the hash in the name.
-		if (orNull(() => fs.statSync(full).size) !== content.length)
-			writeOver(full, content, 0o600, this.#isNewContent(directory, hash));
+		if ((await orNull(fs.stat(full)))?.size !== content.length)
+			await writeOver(full, content, 0o600, await this.#isNewContent(directory, hash));
 		return {...state, hash};
 	}
 
 	/** Lists the directory of contents once: it may have 15,000 names, and only this node makes files there. */
-	#isNewContent(directory: string, name: string): boolean {
+	async #isNewContent(directory: string, name: string): Promise<boolean> {
 		if (this.#contents?.directory !== directory || this.#contents.names.size > CONTENTS_MAX)
-			this.#contents = {directory, names: new Set(fs.readdirSync(this.#path(directory)))};
+			this.#contents = {directory, names: new Set(await fs.readdir(await this.#path(directory)))};
 		const {names} = this.#contents;
 		const isNew = !names.has(name);
 		// Before the file is made: when that fails half-way, the next attempt looks for it.
@@ -591,16 +602,20 @@ export class BackingDirectory {
 		return isNew;
 	}
 
-	#readAtRest(path: Uint8Array, maxBytes: number): (Omit<KeptFile, 'hash'> & {content: Buffer}) | null {
-		return this.#beneath(path, O.RDONLY | O.NOFOLLOW | O.NONBLOCK, fd => {
-			const look = (): number => statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, this.#attributes);
-			if (look() < 0) return null;
+	async #readAtRest(
+		path: Uint8Array,
+		maxBytes: number,
+	): Promise<(Omit<KeptFile, 'hash'> & {content: Buffer}) | null> {
+		return this.#beneath(path, READING, async fd => {
+			const look = async (): Promise<boolean> =>
+				(await pooled.statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_FORCE_SYNC, this.#attributes)) === 0;
+			if (!(await look())) return null;
 			const state = stateFrom(this.#attributes);
 			const stamp = stampFrom(this.#attributes, state);
 			if ((state.mode & S_IFMT) !== S_IFREG || state.size > maxBytes) return null;
-			const content = readWhole(fd, maxBytes, 'the file');
+			const content = await readWhole(fd, maxBytes, 'the file');
 			// Content with the time of another one would be worse than none; the change itself has it kept later.
-			if (look() < 0 || stampFrom(this.#attributes, stateFrom(this.#attributes)) !== stamp) return null;
+			if (!(await look()) || stampFrom(this.#attributes, stateFrom(this.#attributes)) !== stamp) return null;
 			return {...state, size: content.length, changedMs: changedMsFrom(this.#attributes), content};
 		});
 	}
@@ -610,25 +625,22 @@ export class BackingDirectory {
 	 * `unlock`, the end of this backing or of the process.
 	 * @returns false when somebody else has it; true also when this backing has it already
 	 */
-	tryLock(path: string): boolean {
+	async tryLock(path: string): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
-		const fd = openExistingOrNew(this.#path(path), O_RDWR | O_NOFOLLOW, 0o600);
-		const result = ofdSetLock(fd, F.WRLCK, 0n, OFFSET_MAX);
-		if (result >= 0) {
-			this.#locks.set(path, fd);
-			return true;
-		}
-		fs.closeSync(fd);
-		if (result === -ERRNO.EAGAIN || result === -ERRNO.EACCES) return false;
-		throw systemError(errnoName(result), `lock ${path}`);
+		const fd = await openExistingOrNew(await this.#path(path), O.RDWR | O.NOFOLLOW, 0o600);
+		const result = await pooled.lockWholeFile(fd);
+		if (result >= 0) this.#locks.set(path, fd);
+		else await close(fd);
+		const isTaken = result === -ERRNO.EAGAIN || result === -ERRNO.EACCES;
+		return !isTaken && orThrow(result, `lock ${path}`) >= 0;
 	}
 
 	/** @returns false when this backing did not have that lock */
-	unlock(path: string): boolean {
+	async unlock(path: string): Promise<boolean> {
 		const fd = this.#locks.get(path);
 		if (fd === undefined) return false;
 		this.#locks.delete(path);
-		fs.closeSync(fd);
+		await close(fd);
 		return true;
 	}
 
@@ -639,10 +651,14 @@ export class BackingDirectory {
 	 * @param changelogs names of attributes: `trusted.afr.cfs-<uuid>`
 	 * @returns null when it has none
 	 */
-	copyOf(path: Uint8Array, changelogs: readonly string[]): CopyOfFile | null {
-		return this.#at(path, place => {
-			const stat = orNull(() => fs.lstatSync(place, {bigint: true}));
+	async copyOf(path: Uint8Array, changelogs: readonly string[]): Promise<CopyOfFile | null> {
+		return this.#at(path, async place => {
+			const stat = await lstatOrNull(place);
 			if (stat === null) return null;
+			const [content, attributes] = [await contentOf(place, stat), await attributesOf(place, stat)];
+			const values: Array<string | null> = [];
+			for (const name of changelogs)
+				values.push((await attributeOf(place, Buffer.from(name)))?.toString('hex') ?? null);
 			return {
 				ino: inoText(stat.ino),
 				size: Number(stat.size),
@@ -651,22 +667,22 @@ export class BackingDirectory {
 				mode: Number(stat.mode),
 				uid: Number(stat.uid),
 				gid: Number(stat.gid),
-				content: contentOf(place, stat),
-				attributes: attributesOf(place, stat),
-				changelogs: changelogs.map(name => attributeOf(place, Buffer.from(name))?.toString('hex') ?? null),
+				content,
+				attributes,
+				changelogs: values,
 			};
 		});
 	}
 
 	/** What is in a directory of this brick; null when there is no such one. */
-	namedFiles(path: Uint8Array): NamedFile[] | null {
-		return this.#beneath(path, O.PATH | O.DIRECTORY | O.NOFOLLOW, fd => {
-			const directory = `/proc/self/fd/${fd}`;
-			return fs.readdirSync(directory, {encoding: 'buffer'}).flatMap(name => {
-				const place = Buffer.concat([Buffer.from(`${directory}/`), name]);
-				const stat = orNull(() => fs.lstatSync(place, {bigint: true}));
-				return stat === null ? [] : [{name, ino: inoText(stat.ino)}];
-			});
+	async namedFiles(path: Uint8Array): Promise<NamedFile[] | null> {
+		return this.#beneath(path, DIRECTORY, async fd => {
+			const files: NamedFile[] = [];
+			for (const name of await fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'})) {
+				const stat = await lstatOrNull(pathIn(fd, name));
+				if (stat !== null) files.push({name, ino: inoText(stat.ino)});
+			}
+			return files;
 		});
 	}
 
@@ -674,75 +690,68 @@ export class BackingDirectory {
 	 * Looks names up: AFR heals a name that only some servers have when that is done.
 	 * @returns those that it can't heal, since they lead to different files on the servers
 	 */
-	lookUp(directory: Uint8Array, names: readonly Uint8Array[]): Uint8Array[] | null {
-		return this.#beneath(directory, O.PATH | O.DIRECTORY | O.NOFOLLOW, fd =>
-			names.filter(name => UNREADABLE.has(lookAgain(fd, cstring(name)))),
-		);
+	async lookUp(directory: Uint8Array, names: readonly Uint8Array[]): Promise<Uint8Array[] | null> {
+		return this.#beneath(directory, DIRECTORY, async fd => {
+			const unreadable: Uint8Array[] = [];
+			for (const name of names) if (UNREADABLE.has(await pooled.lookAgain(fd, name))) unreadable.push(name);
+			return unreadable;
+		});
 	}
 
 	/**
 	 * Sets one number in a changelog of this brick's copy.
 	 * @param place where it is, in bytes
 	 */
-	setChangelog(path: Uint8Array, name: string, place: number, count: number): void {
-		const done = this.#at(path, full => {
+	async setChangelog(path: Uint8Array, name: string, place: number, count: number): Promise<void> {
+		const done = await this.#at(path, async full => {
 			const value = Buffer.alloc(CHANGELOG_BYTES);
-			lgetxattr(cstring(full), cstring(name), value);
+			await pooled.lgetxattr(cstring(full), cstring(name), value, value.length);
 			value.writeUInt32BE(count, place);
-			return lsetxattr(cstring(full), cstring(name), value);
+			return pooled.lsetxattr(cstring(full), cstring(name), value, value.length, 0);
 		});
 		if (done === null) throw systemError('ENOENT', 'the copy is gone');
-		if (done < 0) throw systemError(errnoName(done), `setxattr ${name}`);
+		orThrow(done, `setxattr ${name}`);
 	}
 
 	/**
 	 * Removes this brick's copy with all that is in it, if it is still that file: another one has come there by a heal.
 	 * @returns whether it was there
 	 */
-	removeCopy(path: Uint8Array, ino: string): boolean {
-		return (
-			this.#at(path, place => {
-				const stat = orNull(() => fs.lstatSync(place, {bigint: true}));
-				if (stat === null || inoText(stat.ino) !== ino) return false;
-				fs.rmSync(place, {recursive: true});
-				return true;
-			}) ?? false
-		);
+	async removeCopy(path: Uint8Array, ino: string): Promise<boolean> {
+		const isRemoved = await this.#at(path, async place => {
+			if (!(await hasIno(place, ino))) return false;
+			await removeTree(place);
+			return true;
+		});
+		return isRemoved ?? false;
 	}
 
 	/**
 	 * Renames another file of this brick to the copy's name, if that is still the copy.
 	 * @returns whether it was
 	 */
-	replaceCopy(path: Uint8Array, ino: string, by: Uint8Array): boolean {
-		return (
-			this.#at(path, place => {
-				const stat = orNull(() => fs.lstatSync(place, {bigint: true}));
-				if (stat === null || inoText(stat.ino) !== ino) return false;
-				this.#at(by, other => fs.renameSync(other, place));
-				return true;
-			}) ?? false
-		);
+	async replaceCopy(path: Uint8Array, ino: string, by: Uint8Array): Promise<boolean> {
+		const isReplaced = await this.#at(path, async place => {
+			if (!(await hasIno(place, ino))) return false;
+			await this.#at(by, async other => fs.rename(other, place));
+			return true;
+		});
+		return isReplaced ?? false;
 	}
 
 	/** Runs `use` with a path to the name itself, in a directory that no symbolic link leads to; null when there is none. */
-	#at<T>(path: Uint8Array, use: (place: Buffer) => T): T | null {
-		return this.#beneath(parentOf(path), O.PATH | O.DIRECTORY | O.NOFOLLOW, fd => {
-			const name = path.length === 0 ? DOT : path.subarray(path.lastIndexOf(SLASH) + 1);
-			return use(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
-		});
+	async #at<T>(path: Uint8Array, use: (place: Buffer) => Promise<T>): Promise<T | null> {
+		const name = path.length === 0 ? DOT : path.subarray(path.lastIndexOf(SLASH) + 1);
+		return this.#beneath(parentOf(path), DIRECTORY, async fd => use(pathIn(fd, name)));
 	}
 
-	/** Releases locks and the root; nothing works afterwards. */
-	close(): void {
-		this.#growing.close();
-		for (const fd of this.#locks.values()) unless(['ENOTCONN', 'EIO'], () => fs.closeSync(fd));
+	/** Releases locks and the root. Never rejects. */
+	async close(): Promise<void> {
+		await this.#growing.close();
+		for (const fd of this.#locks.values()) await pooled.close(fd);
 		this.#locks.clear();
 		this.#asked.clear();
-		if (this.#rootFd !== undefined) fs.closeSync(this.#rootFd);
+		if (this.#rootFd !== undefined) await pooled.close(this.#rootFd);
 		this.#rootFd = undefined;
 	}
 }
-
-/** What a `Backing` can be asked for, by name. */
-export type AllCalls = Omit<BackingDirectory, 'close'>;

@@ -62,7 +62,12 @@ export class Remembered {
 	 * @param keepMs after this time the file is read again anyway
 	 * @returns the cached result if the attributes are the same, else a new one
 	 */
-	get<T>(path: string, attributes: Buffer | undefined, read: () => T, keepMs = Infinity): T {
+	async get<T>(
+		path: string,
+		attributes: Buffer | undefined,
+		read: () => Promise<T>,
+		keepMs = Infinity,
+	): Promise<T> {
 		const stamp = attributes && contentStamp(attributes);
 		const known = this.#entries.get(path);
 		// `read` produced it when this path was last asked for.
@@ -70,7 +75,7 @@ export class Remembered {
 		if (known !== undefined && known.stamp === stamp && atMs - known.atMs < keepMs) return known.value as T;
 		this.#entries.delete(path);
 		const changedMs = Number(attributes?.readBigInt64LE(STATX.ctimeSec) ?? 0n) * 1000;
-		const value = read();
+		const value = await read();
 		// Attributes of what can't be found: GlusterFS denies it just now, since a server comes or goes (ADR-0076).
 		const isTrue = stamp !== undefined && value !== null;
 		if (isTrue && this.#entries.size < ENTRIES_MAX && Date.now() - changedMs > SETTLED_AFTER_MS)

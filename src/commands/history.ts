@@ -2,10 +2,10 @@
 import {isUtf8} from 'node:buffer';
 import {spawnSync} from 'node:child_process';
 import {createHash} from 'node:crypto';
-import {lstatSync, readFileSync} from 'node:fs';
+import {lstatSync, type Stats, readFileSync} from 'node:fs';
+import {isCode} from '../posix/errno.ts';
 import path from 'node:path';
 import * as z from 'zod';
-import {orNull} from '../backing/files.ts';
 import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {pathText} from '../journal/log.ts';
@@ -107,6 +107,16 @@ export const fetchVersions = async (context: CommandContext, file: string): Prom
 	return versions;
 };
 
+/** @returns null when nothing has that name */
+const statOf = (file: Buffer | string): Stats | null => {
+	try {
+		return lstatSync(file);
+	} catch (error) {
+		if (isCode(error, 'ENOENT', 'ENOTDIR')) return null;
+		throw error;
+	}
+};
+
 /**
  * Makes sure that what is at a place can be had again once something else is there: it is a file whose content the history has.
  * @param file absolute, as bytes
@@ -114,7 +124,7 @@ export const fetchVersions = async (context: CommandContext, file: string): Prom
  * @throws HekafsError HEKAFS_REFUSED
  */
 export const requireKept = async (context: CommandContext, file: Buffer): Promise<boolean> => {
-	const there = orNull(() => lstatSync(file));
+	const there = statOf(file);
 	if (there === null) return false;
 	// Of a name that is not UTF-8 nobody can ask for the history.
 	const canAsk = there.isFile() && isUtf8(file);
@@ -202,7 +212,7 @@ export const addDiff: AddCommand = (program, context) => {
 			context.ends(async (what: string) => {
 				const {content, file, version} = await fetchVersion(context, await fromHere(context, what));
 				const label = `${version.path}@${version.version.slice(0, SHOWN_DIGITS)}`;
-				const there = orNull(() => lstatSync(file));
+				const there = statOf(file);
 				// diff(1) would wait for whoever writes to a FIFO.
 				if (there?.isFile() === false)
 					throw new HekafsError('HEKAFS_REFUSED', `${file} is no file now`, {

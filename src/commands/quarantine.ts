@@ -8,7 +8,7 @@ import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {ResolvedPath} from '../backing/beneath.ts';
-import {isCode} from '../backing/files.ts';
+import {isCode} from '../posix/errno.ts';
 import {listArchive, unpackArchive} from '../backup/archive.ts';
 import {adjustDirectory, inoAt} from '../backup/restore.ts';
 import {fullPath, lookAt} from '../backup/tree-look.ts';

@@ -18,7 +18,7 @@ import {
 import path from 'node:path';
 import * as z from 'zod';
 import {ResolvedPath} from '../backing/beneath.ts';
-import {isCode} from '../backing/files.ts';
+import {isCode} from '../posix/errno.ts';
 import {compressionOf} from '../backup/archive.ts';
 import {type RestoreAction} from '../backup/restore-plan.ts';
 import {inoAt, requireSame, Unpacked} from '../backup/restore.ts';

@@ -1,7 +1,7 @@
 /** Looks at this machine: GlusterFS' programs, /dev/fuse, disks, extended attributes, unused mounts. */
 import {constants} from 'node:fs';
 import {access, open, readFile, realpath, stat} from 'node:fs/promises';
-import {dirname, join} from 'node:path';
+import {extname, dirname, join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {findByName} from '../gluster/process.ts';
@@ -128,7 +128,7 @@ export const seeDisk = async (what: string, directory: string, log: string): Pro
 	return {what, path, device, ...disk, spare: await spareLogs(log, device)};
 };
 
-const TRY_XATTR = fileURLToPath(new URL('./try-xattr.js', import.meta.url));
+const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, import.meta.url));
 
 /** Whether bricks can be created in their directory. */
 export const seeXattr = async ({brickDir}: DaemonConfig): Promise<XattrSeen> => {

@@ -1,7 +1,7 @@
 /** Tells the kernel to drop what it has cached. */
-import {BlockingThread} from './blocking.ts';
 import {encodeInvalEntry, encodeInvalInode} from './wire/notify.ts';
 import {write} from '../posix/files.ts';
+import * as pooled from '../posix/pooled.ts';
 
 /**
  * Further notifications are dropped when this many wait for a directory that hangs. The time-outs of the names end the cached state as
@@ -11,11 +11,12 @@ const MAX_PENDING = 4096;
 
 /**
  * Invalidations may wait for locks that the kernel holds during a request, so they never come from a worker thread
- * and, except for bare attributes, not from the main thread either.
+ * and, except for bare attributes, not from the main thread either: they go through libuv's pool.
  */
 export class Notifier {
 	readonly #fd: number;
-	readonly #thread = new BlockingThread();
+	/** The first one is in the kernel. One at a time, so that those that hang take one thread of the pool. */
+	readonly #waiting: Array<{readonly data: Uint8Array; readonly done: (isKnown: boolean) => void}> = [];
 	#closed = false;
 
 	constructor(fd: number) {
@@ -44,17 +45,26 @@ export class Notifier {
 
 	/** Notifications that wait in the kernel or behind one that does. */
 	get pending(): number {
-		return this.#thread.pending;
+		return this.#waiting.length;
 	}
 
 	/** Sends no more notifications; waiting ones resolve with false. */
 	close(): void {
 		this.#closed = true;
-		this.#thread.close();
+		for (const {done} of this.#waiting.splice(0)) done(false);
 	}
 
 	async #send(data: Uint8Array): Promise<boolean> {
-		if (this.#closed || this.#thread.pending >= MAX_PENDING) return false;
-		return (await this.#thread.call({kind: 'write', fd: this.#fd, data})) > 0;
+		if (this.#closed || this.pending >= MAX_PENDING) return false;
+		return new Promise(done => {
+			if (this.#waiting.push({data, done}) === 1) void this.#sendAll();
+		});
+	}
+
+	async #sendAll(): Promise<void> {
+		for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+			next.done((await pooled.write(this.#fd, next.data, next.data.length)) > 0);
+			this.#waiting.shift();
+		}
 	}
 }

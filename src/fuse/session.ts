@@ -3,9 +3,11 @@ import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
+import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
+import {STATX_SIZE} from '../posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 import {afterAbout} from '../repeat.ts';
-import {BlockingThread} from './blocking.ts';
 import {Control, createControlBuffer, type EndReason} from './control.ts';
 import {
 	closeDevice,
@@ -298,10 +300,8 @@ class FuseSession implements Session {
 	}
 
 	async leave(limitMs: number): Promise<LeftSession | undefined> {
-		const thread = new BlockingThread();
-		const {mountpoint} = this.#settings;
-		// Its start would take longer than all else.
-		await thread.call({kind: 'look', path: '/'});
+		const mountpoint = cstring(this.#settings.mountpoint);
+		let asking: Promise<unknown> | undefined;
 		this.#control.isPaused = true;
 		callEverybody(this.#turn);
 		const isBusy = (): boolean => this.#control.busy > 0;
@@ -309,10 +309,11 @@ class FuseSession implements Session {
 		const isDone = (): boolean => !isBusy() && this.#queue.count === 0 && !isBusy();
 		for (const end = performance.now() + limitMs; !isDone() && performance.now() < end;) {
 			// A worker that waits for a request gets one.
-			if (thread.pending === 0) void thread.call({kind: 'look', path: mountpoint});
+			asking ??= pooled
+				.statx(AT_FDCWD, mountpoint, AT.STATX_FORCE_SYNC, Buffer.alloc(STATX_SIZE))
+				.then(() => (asking = undefined));
 			await sleep(1);
 		}
-		thread.close();
 		if (!isDone()) {
 			this.goOn();
 			return undefined;
@@ -382,11 +383,10 @@ class FuseSession implements Session {
 
 	/** Detaches the mount, and ends the connection. */
 	async #detach(lazy: boolean): Promise<void> {
-		const thread = new BlockingThread();
 		const {mountpoint} = this.#settings;
 		const umount = async (flags: number): Promise<number> => {
 			if (connectionAt(mountpoint) !== this.connection) return -ERRNO.EINVAL;
-			const done = thread.call({kind: 'umount', path: mountpoint, flags: flags | UMOUNT_NOFOLLOW});
+			const done = pooled.umount2(cstring(mountpoint), flags | UMOUNT_NOFOLLOW);
 			return Promise.race([done, timeout(STEP_MS).then(() => -ERRNO.ETIMEDOUT)]);
 		};
 		let result = lazy ? -ERRNO.EBUSY : await umount(0);
@@ -400,7 +400,6 @@ class FuseSession implements Session {
 			if (!this.#connection.abort()) await umount(MNT.FORCE | MNT.DETACH);
 		}
 		if (result === -ERRNO.ETIMEDOUT) await umount(MNT.DETACH);
-		thread.close();
 		// Whatever has failed above, no dead mount stays. The connection is aborted, so this can't block.
 		if (connectionAt(mountpoint) === this.connection) tearDown(mountpoint, this.#connection);
 	}

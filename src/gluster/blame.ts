@@ -3,9 +3,8 @@ import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as breath, setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
-import {systemError} from '../backing/files.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {ERRNO, errnoName, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lremovexattr} from '../posix/xattr.ts';
 import {indexedFiles} from './brick-tree.ts';
@@ -113,7 +112,7 @@ const markFailed = (o: MarkOptions, why: string, cause?: unknown): HekafsError =
 		remedy: 'All servers of the new set must be up and reachable. Nothing was changed; try again.',
 	});
 
-/** Mounts, runs `work` through a thread with deadlines, and unmounts again, even if calls hang. */
+/** Mounts, runs `work` through a backing with deadlines, and unmounts again, even if calls hang. */
 const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<T>): Promise<T> => {
 	const mount: ClientMount = await mountGeneration({
 		volfile: o.volfile,

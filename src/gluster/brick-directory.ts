@@ -2,9 +2,8 @@
 import {constants} from 'node:fs';
 import {chmod, mkdir, open, readdir, rename, rm, stat} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
-import {isCode, systemError} from '../backing/files.ts';
 import {HekafsError} from '../errors.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
 import {FS_SYNCHRONOUS, getInodeFlags, setInodeFlags} from '../posix/attributes.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';

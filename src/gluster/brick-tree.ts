@@ -3,7 +3,7 @@ import {type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {setImmediate as breath} from 'node:timers/promises';
-import {isCode} from '../backing/files.ts';
+import {isCode} from '../posix/errno.ts';
 
 /** GlusterFS' own directory at the top of a brick. */
 export const MACHINERY = '.glusterfs';

@@ -5,8 +5,7 @@
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {isCode, systemError} from '../backing/files.ts';
-import {ERRNO, errnoName} from '../posix/errno.ts';
+import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lgetxattr, lsetxattr} from '../posix/xattr.ts';
 import {

@@ -3,9 +3,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {connect} from 'node:net';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Worker} from 'node:worker_threads';
 import {openBacking} from '../backing/backing.ts';
-import {leaveThread, startAhead, takeThread} from '../backing/threads.ts';
 import {countBlame, forgetBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
 import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -121,8 +119,6 @@ export class GlusterPorts implements Mounts, Bricks {
 	readonly marks = new ChangeMarks();
 	readonly #o: GlusterPortsOptions;
 	#generation = 0;
-	/** A thread for the next mount, started while writers wait for it. */
-	#thread: Worker | undefined;
 	readonly #admission: Admission;
 
 	constructor(options: GlusterPortsOptions) {
@@ -180,9 +176,8 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	#use(set: ServerSet, generation: Generation, mount: ClientMount): GenerationMount {
 		const {connection} = mount;
-		// Two threads, so that a look never waits behind a slow change.
-		const looking = openBacking({root: mount.directory, connection, thread: this.#thread});
-		this.#thread = undefined;
+		// Two, so that a look never waits behind a slow change.
+		const looking = openBacking({root: mount.directory, connection});
 		const changing = openBacking({root: mount.directory, connection});
 		const up = async (): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
@@ -218,18 +213,6 @@ export class GlusterPorts implements Mounts, Bricks {
 				await mount.unmount().catch(() => undefined);
 			},
 		};
-	}
-
-	async makeReady(): Promise<void> {
-		await startAhead();
-	}
-
-	expect(wanted: boolean): void {
-		if (wanted) this.#thread ??= takeThread();
-		else if (this.#thread !== undefined) {
-			void leaveThread(this.#thread);
-			this.#thread = undefined;
-		}
 	}
 
 	async prepare(set: ServerSet): Promise<string> {

@@ -18,12 +18,12 @@ import {MountBacking} from './mount-backing.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount} from './ports.ts';
 
-/** No writer waits for the journal, but a thread that hangs must be noticed. */
+/** No writer waits for the journal, but a call that hangs must be noticed. */
 const TIMEOUT_MS = 10_000;
 
 export const filesOf = (backing: Backing): JournalFiles => directoryOf(backing, () => TIMEOUT_MS);
 
-/** The files of the mount in use, through a thread of its own. */
+/** The files of the mount in use, through a backing of its own. */
 class MountFiles {
 	readonly #mounts = new MountBacking();
 	#backing: Backing | undefined;

@@ -1,4 +1,4 @@
-/** The threads through which the mount in use is called: a private mount, or the directory of `--backend local:DIR`. */
+/** The backings through which the mount in use is called: a private mount, or the directory of `--backend local:DIR`. */
 import {statSync} from 'node:fs';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
@@ -8,7 +8,7 @@ import {backingStore} from './store.ts';
 
 /**
  * `--backend local:DIR`: a directory in the place of a private mount. It has no servers, so there is nothing to agree on. Its calls are
- * quick, so one thread serves looks, changes and the journal (ADR-0046).
+ * quick, so one backing serves looks, changes and the journal.
  */
 export class LocalMount implements GenerationMount {
 	readonly generation = 1 as Generation;
@@ -47,7 +47,7 @@ export class LocalMount implements GenerationMount {
 	}
 }
 
-/** Keeps one thread for the private mount in use; a local directory has its own. */
+/** Keeps one backing for the private mount in use; a local directory has its own. */
 export class MountBacking {
 	#mount: GenerationMount | undefined;
 	#backing: Backing | undefined;

@@ -175,11 +175,6 @@ export class Node {
 		return turn;
 	}
 
-	/** Prepares for a change of the set that begins soon. Resolves when everything is done that does not disturb users. */
-	async makeReady(): Promise<void> {
-		await Promise.all([this.ports.mounts.makeReady(), this.ports.overlay.makeReady()]);
-	}
-
 	/** Closes the gate for a change, and waits (bounded) for the mutations in flight (I2). */
 	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
 		this.switching.begin(why, setIdOf(to), limitMs);
@@ -213,10 +208,9 @@ export class Node {
 		this.expectMount(true);
 	}
 
-	/** @param wanted whether writers wait for a new mount; then its threads are started ahead */
+	/** @param wanted whether writers wait for a new mount; then its thread is started ahead */
 	expectMount(wanted: boolean): void {
-		const {mounts, overlay} = this.ports;
-		for (const port of [overlay, mounts]) port.expect(wanted && !this.switching.isDeferred);
+		this.ports.overlay.expect(wanted && !this.switching.isDeferred);
 	}
 
 	/** Checks the locks before the fence; behind it a lock that was lost before can't be told from the others. */

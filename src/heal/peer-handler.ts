@@ -70,7 +70,7 @@ export class PeerHandler {
 			this.#nudge();
 			return {defers: true};
 		}
-		await node.makeReady();
+		await node.ports.overlay.makeReady();
 		return {};
 	}
 

@@ -62,13 +62,6 @@ export interface GenerationMount {
 export interface Mounts {
 	/** A new generation beside whatever is mounted. Rejects with HEKAFS_MOUNT_FAILED. */
 	mount(set: ServerSet): Promise<GenerationMount>;
-	/**
-	 * Prepares for a change of the server set that will begin soon, with everything that takes long and disturbs no user. Resolves when it
-	 * is done.
-	 */
-	makeReady(): Promise<void>;
-	/** @param wanted whether writers wait for a new generation; preparations for it begin then, and end otherwise */
-	expect(wanted: boolean): void;
 }
 
 /** This node's brick and its self-heal daemon. */
@@ -158,9 +151,9 @@ export interface OverlayControl {
 	 */
 	keepLocks(): Promise<boolean>;
 	detach(): void;
-	/** As in `Mounts`. */
+	/** Starts the thread of the next generation, for a change of the server set that will begin soon. Resolves when it is ready. */
 	makeReady(): Promise<void>;
-	/** As in `Mounts`. */
+	/** @param wanted whether writers wait for a new generation; its thread is started then, and ends otherwise */
 	expect(wanted: boolean): void;
 	/** Makes reads come from the newest verified copy, if there is one of this filesystem. Safe to call again. */
 	serveCopy(): void;

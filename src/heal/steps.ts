@@ -200,7 +200,7 @@ const FIRST_TURN_MS = 10_000;
 const TURN_MS = 1000;
 
 /**
- * Has all nodes start the threads for the next mount now, instead of while writers wait. A node that is late starts them later. In a large
+ * Has all nodes start the thread for the next mount now, instead of while writers wait. A node that is late starts it later. In a large
  * cluster each node is offered a turn.
  */
 const announce: Executor<'announce'> = async (context, step) => {
@@ -211,7 +211,7 @@ const announce: Executor<'announce'> = async (context, step) => {
 		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs}, secret);
 		if (defers === true) context.deferring.add(peer);
 	};
-	await untilTold(context, [node.makeReady(), ...step.members.map(tell)]);
+	await untilTold(context, [node.ports.overlay.makeReady(), ...step.members.map(tell)]);
 };
 
 const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>

@@ -2,14 +2,14 @@
  * Keeps the virtual directory's dentry in the kernel's cache, by an open descriptor. A lookup of a name that is not cached needs the root's
  * inode lock, and a CREATE or MKDIR that hangs in the backing holds it. (P5)
  */
-import {extname, join} from 'node:path';
-import {Worker} from 'node:worker_threads';
+import {join} from 'node:path';
 import {connectionAt} from '../fuse/device.ts';
-import {close} from '../posix/files.ts';
+import {close, O} from '../posix/files.ts';
+import {AT_FDCWD, cstring} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
 import {repeat} from '../repeat.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
-const MODULE = new URL(`pin-thread${extname(import.meta.url)}`, import.meta.url);
 /** How often to check that the overlay is still mounted. */
 const WATCHING = {everyMs: 3000};
 
@@ -30,11 +30,12 @@ export class VirtualPin {
 	 * @param connection the session's
 	 */
 	static async take(mountpoint: string, connection: number): Promise<VirtualPin> {
-		const worker = new Worker(MODULE, {workerData: join(mountpoint, VIRTUAL_DIRECTORY_NAME)});
-		const fd = await new Promise<number>((resolve, reject) => {
-			worker.once('message', resolve);
-			worker.once('error', reject);
-		});
+		const fd = await pooled.openat(
+			AT_FDCWD,
+			cstring(join(mountpoint, VIRTUAL_DIRECTORY_NAME)),
+			O.PATH | O.CLOEXEC,
+			0,
+		);
 		return new VirtualPin(fd, mountpoint, connection);
 	}
 

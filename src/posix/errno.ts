@@ -140,3 +140,11 @@ const NAMES = new Map<number, string>(Object.entries(ERRNO).map(([name, number])
 
 /** The name of an errno, given with either sign: `errnoName(-2)` is `ENOENT`; unknown numbers give `errno 4711`. */
 export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?? `errno ${Math.abs(errno)}`;
+
+/** An error as node:fs throws it. */
+export const systemError = (code: string, what: string): NodeJS.ErrnoException =>
+	Object.assign(new Error(`${code}: ${what}`), {code});
+
+/** Whether an error is one of these system errors. */
+export const isCode = (error: unknown, ...codes: string[]): boolean =>
+	codes.includes((error as NodeJS.ErrnoException).code ?? '');

@@ -1,4 +1,4 @@
-/** The door to libc: the only file that imports koffi. Everything here runs on the calling thread and blocks it. */
+/** The door to libc: the only file that imports koffi. A call runs on the calling thread and blocks it, unless it is pooled. */
 import koffi from 'koffi';
 import {EIO} from './errno.ts';
 
@@ -52,6 +52,31 @@ export const checked = (result: Int64): number => {
 	// errno is per thread and nothing runs between the two calls; 0 would mean success and must not come out of here.
 	const errno = koffi.errno();
 	return errno > 0 ? -errno : -EIO;
+};
+
+/** The arguments of the calls that are in the pool. */
+const inPool = new Set<unknown>();
+
+/** Binds a C prototype for libuv's pool. @returns a function that resolves as `checked` returns; its buffers must not be used until then */
+// oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- the caller states the C function's arguments, as for `bind`
+export const bindPooled = <A extends readonly unknown[]>(
+	prototype: string,
+): ((...args: A) => Promise<number>) => {
+	const func = library.func(prototype);
+	return async (...args) => {
+		// koffi passes the addresses of buffers and does not keep them from being collected.
+		inPool.add(args);
+		try {
+			return await new Promise((resolve, reject) => {
+				// errno is that of this call only inside the callback.
+				func.async(...args, (error: Error | null, result: Int64) =>
+					error ? reject(error) : resolve(checked(result)),
+				);
+			});
+		} finally {
+			inPool.delete(args);
+		}
+	};
 };
 
 /** `checked` for results that may pass 2^53. */

@@ -13,7 +13,7 @@ export const LOCK = {SH: 1, EX: 2, NB: 4, UN: 8} as const;
 export const F = {RDLCK: 0, WRLCK: 1, UNLCK: 2} as const;
 
 const F_OFD_GETLK = 36;
-const F_OFD_SETLK = 37;
+export const F_OFD_SETLK = 37;
 const F_OFD_SETLKW = 38;
 
 /** `end` is the last byte, inclusive, as in FUSE; OFFSET_MAX means "to the end of the file". */
@@ -34,6 +34,12 @@ const putLock = (type: number, start: bigint, end: bigint): void => {
 	lockCell.writeInt16LE(type, 0);
 	lockCell.writeBigInt64LE(start, 8);
 	lockCell.writeBigInt64LE(end >= OFFSET_MAX ? 0n : end - start + 1n, 16);
+};
+
+/** A `struct flock` of its own, for an exclusive lock on all bytes. */
+export const wholeFileLock = (): Buffer => {
+	putLock(F.WRLCK, 0n, OFFSET_MAX);
+	return Buffer.from(lockCell);
 };
 
 /** @param operation LOCK.SH, EX or UN, with LOCK.NB for an answer at once (EAGAIN) */

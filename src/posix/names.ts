@@ -49,7 +49,13 @@ export const linkat = (fromDir: number, from: CString, toDir: number, to: CStrin
 	checked(sysLinkat(fromDir, from, toDir, to, flags));
 
 /** A path on a different filesystem, which exists on every Linux. */
-const ELSEWHERE = cstring('/proc/self');
+export const ELSEWHERE = cstring('/proc/self');
+
+/** What the lookup has found that a linkat(2) from ELSEWHERE began with. */
+export const lookupResultOf = (linked: number): number => {
+	if (linked === -ERRNO.EEXIST) return 0;
+	return linked === -ERRNO.EXDEV || linked === -ERRNO.EROFS ? -ERRNO.ENOENT : linked;
+};
 
 /**
  * Makes the kernel ask a filesystem for a name again, whatever it has cached. linkat(2) begins with that lookup, since the new name must
@@ -57,11 +63,8 @@ const ELSEWHERE = cstring('/proc/self');
  * @param path a name in that directory, on any filesystem but procfs
  * @returns 0, or -ENOENT when the name does not exist
  */
-export const lookAgain = (dirfd: number, path: CString): number => {
-	const result = linkat(AT_FDCWD, ELSEWHERE, dirfd, path);
-	if (result === -ERRNO.EEXIST) return 0;
-	return result === -ERRNO.EXDEV || result === -ERRNO.EROFS ? -ERRNO.ENOENT : result;
-};
+export const lookAgain = (dirfd: number, path: CString): number =>
+	lookupResultOf(linkat(AT_FDCWD, ELSEWHERE, dirfd, path));
 
 /** @param flags AT.REMOVEDIR for a directory, else 0 */
 export const unlinkat = (dirfd: number, path: CString, flags = 0): number =>

@@ -13,7 +13,7 @@ import {O} from './files.ts';
 export const ATTEMPTS = 8;
 
 /** @returns whether the file's directory lists it, or a negative errno; a missing directory lists nothing */
-export const isListed = (path: string): boolean | number => {
+const isListed = (path: string): boolean | number => {
 	try {
 		return readdirSync(dirname(path)).includes(basename(path));
 	} catch (error) {

@@ -3,13 +3,14 @@
  * hekafsd could hang, and with it hekafsd's main thread and `ps` (observed; ADR-0054). The other process has no such files.
  */
 import {type ChildProcess, fork} from 'node:child_process';
+import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {HekafsError} from '../errors.ts';
 import {ABANDON_AFTER_MS, type CommandResult, type Run, timedOut} from './command.ts';
 import {type Confine, type ConfinedEnd} from './confined.ts';
 import {fromFailure, type Guarded, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
 
-const PROGRAM = fileURLToPath(new URL('./launcher-process.js', import.meta.url));
+const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
 /** It only waits and passes text on. */
 const SMALL = ['--max-semi-space-size=1', '--max-old-space-size=128'];
 /** How late a message may be: right after the start, on a busy machine, the process needs seconds. */

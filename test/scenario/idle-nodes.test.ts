@@ -31,7 +31,7 @@ test('idle nodes wait behind a closed gate, start no threads, and then follow on
 	let counts = 0;
 	for (const {ports} of idle.map(({node}) => node)) {
 		const expect = (wanted: boolean): void => void (threads += Number(wanted));
-		Object.assign(ports.mounts, {expect, makeReady: async () => Promise.resolve(threads++)});
+		Object.assign(ports.overlay, {expect, makeReady: async () => Promise.resolve(threads++)});
 		const countHeals = ports.bricks.countHeals.bind(ports.bricks);
 		ports.bricks.countHeals = async (...what) => countHeals(...what).finally(() => counts++);
 	}

@@ -94,8 +94,6 @@ export class Daemon {
 			stateStore: machine.stateStore((what, effect) => this.#now(what, effect)),
 			mounts: {
 				mount: async set => this.#mount(set),
-				expect: () => undefined,
-				makeReady: async () => Promise.resolve(),
 			},
 			bricks: machine.bricks(this.#carry),
 			overlay: {

@@ -1,4 +1,5 @@
 /** scripts/bundle.sh: whatever is started by a file's name of its own is in dist/bin, where the programs look for it. */
+import {execFileSync} from 'node:child_process';
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -20,7 +21,7 @@ test('threads and processes that the programs start are beside them', t => {
 		'all but version.ts',
 	);
 	t.deepEqual(
-		started.filter(name => !existsSync(join(root, 'dist/bin', `${name}.js`))),
+		started.filter(name => !existsSync(join(root, 'dist/bin', `${name}.mjs`))),
 		[],
 	);
 });
@@ -31,4 +32,16 @@ test('no thread takes along what looks for an optional native part', t => {
 		readFileSync(join(bin, name), 'utf8').includes('node-gyp-build'),
 	);
 	t.deepEqual(loading, []);
+});
+
+test('hekafsd has a pool for all calls that may hang, and passes its size on to no program', t => {
+	const probe = `process.on('exit', () => console.log(require('node:fs').readdirSync('/proc/self/task').length, process.env.UV_THREADPOOL_SIZE));
+		process.argv = [process.execPath, process.argv[1], '--version'];
+		require(process.argv[1]);`;
+	const output = execFileSync(process.execPath, ['-e', probe, join(root, 'dist/bin/hekafsd.js')], {
+		encoding: 'utf8',
+	});
+	const [threads, size] = output.trim().split('\n').at(-1)!.split(' ');
+	t.true(Number(threads) > 32, output);
+	t.is(size, 'undefined');
 });

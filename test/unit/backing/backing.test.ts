@@ -20,7 +20,6 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {errorCodeOf} from '../../../src/errors.ts';
-import {Cleanup} from '../../../src/daemon/stop-parts.ts';
 import {entriesOf, errnoOf, openBacking, type Backing} from '../../../src/backing/backing.ts';
 
 const T = {timeoutMs: 30_000};
@@ -220,8 +219,6 @@ test('a lock is held against another backing until it is given back', async t =>
 	t.true(await backing.call('tryLock', ['l'], T));
 });
 
-// A thread needs some milliseconds to start: a call with a deadline of 1 ms is always late before it is done.
-
 /** To read it takes much longer than a millisecond. */
 const BIG_BYTES = 1 << 26;
 const withBigFile = async (t: ExecutionContext): Promise<{root: string; backing: Backing}> => {
@@ -230,7 +227,14 @@ const withBigFile = async (t: ExecutionContext): Promise<{root: string; backing:
 	return made;
 };
 
-/** A full machine takes its time to start a thread; on an idle one it is done at once. */
+const becomesFree = async (other: Backing, file: string): Promise<boolean> => {
+	for (const end = performance.now() + 30_000; performance.now() < end;) {
+		if (await other.call('tryLock', [file], T)) return true;
+		await delay(5);
+	}
+	return false;
+};
+
 const untilAnswered = async (backing: Backing): Promise<void> => {
 	for (const end = performance.now() + 60_000; backing.silent && performance.now() < end;) await delay(5);
 };
@@ -276,52 +280,28 @@ test.serial(
 	async t => {
 		const {root, backing} = await withBigFile(t);
 		await using other = openBacking({root});
-		const becomesFree = async (file: string): Promise<boolean> => {
-			for (const end = performance.now() + 30_000; performance.now() < end;) {
-				if (await other.call('tryLock', [file], T)) return true;
-				await delay(5);
-			}
-			return false;
-		};
 		const read = async (timeoutMs = T.timeoutMs): Promise<unknown> =>
 			backing.call('read', ['big', BIG_BYTES], {timeoutMs}).catch(() => undefined);
 
 		for (const file of ['silent', 'behind', 'own']) t.true(await backing.call('tryLock', [file], T));
 		while (!backing.silent) await read(1);
 		await t.throwsAsync(backing.call('unlock', ['silent'], T), {code: 'HEKAFS_TIMEOUT'});
-		t.true(await becomesFree('silent'));
+		t.true(await becomesFree(other, 'silent'));
 		await untilAnswered(backing);
 		await Promise.allSettled([read(1), backing.call('unlock', ['behind'], T)]);
-		t.true(await becomesFree('behind'));
+		t.true(await becomesFree(other, 'behind'));
 		await untilAnswered(backing);
 		await Promise.allSettled([read(), read(), backing.call('unlock', ['own'], {timeoutMs: 1})]);
-		t.true(await becomesFree('own'));
+		t.true(await becomesFree(other, 'own'));
 
-		// A thread that is kept for others answers within a millisecond, a new one does not. Few are kept.
-		await using opened = new Cleanup();
-		for (let n = 0; ; n++) {
-			const fresh = openBacking({root});
-			opened.add(async () => fresh[Symbol.asyncDispose]());
-			const [locked] = await Promise.allSettled([fresh.call('tryLock', [`late${n}`], {timeoutMs: 1})]);
-			if (locked.status === 'fulfilled') continue;
-			await untilAnswered(fresh);
-			t.true(await becomesFree(`late${n}`));
-			return;
-		}
+		// This thread is busy beyond the deadline, and the lock takes several turns of it.
+		const late = backing.call('tryLock', ['late'], {timeoutMs: 1});
+		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+		await t.throwsAsync(late, {code: 'HEKAFS_TIMEOUT'});
+		await untilAnswered(backing);
+		t.true(await becomesFree(other, 'late'));
 	},
 );
-
-test('given up while its thread still loads its modules, it does not take the process with it', async t => {
-	// More at a time than are kept for others: some threads are new each time.
-	for (let timeoutMs = 20; timeoutMs < 120; timeoutMs += 5) {
-		const backings = await Promise.all([1, 2, 3, 4].map(async () => (await setUp(t)).backing));
-		await Promise.all(
-			backings.map(async backing => backing.call('list', [''], {timeoutMs}).catch(() => undefined)),
-		);
-		await Promise.all(backings.map(async backing => backing[Symbol.asyncDispose]()));
-	}
-	t.pass();
-});
 
 test('closed, it answers calls with an error and may be closed again', async t => {
 	const {backing} = await setUp(t);
@@ -352,22 +332,12 @@ test('a directory on another device than the mount that was meant is refused', a
 	await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_MOUNT_LOST'});
 });
 
-test('without calls and locks its thread is given up, and the next call takes another', async t => {
-	// tmpfs has devices as FUSE mounts have: the number alone tells it.
-	const root = await mkdtemp('/dev/shm/hekafs-backing-');
-	t.teardown(async () => rm(root, {recursive: true, force: true}));
-	const connection = (await stat(root)).dev;
-	await using backing = openBacking({root, connection, restAfterMs: 50});
-	const isOpen = async (): Promise<boolean> => {
-		const fds = await readdir('/proc/self/fd');
-		const paths = await Promise.all(fds.map(async fd => readlink(`/proc/self/fd/${fd}`).catch(() => '')));
-		return paths.includes(root);
-	};
+test('closed during a call, it ends its locks after that call', async t => {
+	const {root, backing} = await withBigFile(t);
+	await using other = openBacking({root});
 	t.true(await backing.call('tryLock', ['l'], T));
-	await delay(200);
-	t.true(await isOpen(), 'it has a lock');
-	t.true(await backing.call('unlock', ['l'], T));
-	for (const end = performance.now() + 5000; (await isOpen()) && performance.now() < end;) await delay(5);
-	t.false(await isOpen());
-	t.deepEqual(await backing.call('list', [''], T), ['l']);
+	const running = t.throwsAsync(backing.call('read', ['big', BIG_BYTES], T), {code: 'HEKAFS_NOT_RUNNING'});
+	await backing[Symbol.asyncDispose]();
+	await running;
+	t.true(await becomesFree(other, 'l'));
 });

@@ -1,4 +1,4 @@
-/** What can be asked of a backing directory, through its thread. */
+/** What can be asked of a backing directory. */
 import {createHash} from 'node:crypto';
 import {
 	link,
@@ -114,15 +114,15 @@ test('filesAgain does not remember that a file was denied once', async t => {
 	/** GlusterFS denies files for a moment while servers come and go. */
 	class Denying extends BackingDirectory {
 		isDenying = true;
-		override readAgain(path: string, maxBytes: number): Buffer | null {
+		override async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
 			return this.isDenying ? null : super.readAgain(path, maxBytes);
 		}
 	}
 	const directory = new Denying(root, undefined);
-	t.teardown(() => directory.close());
-	t.deepEqual(directory.filesAgain('d', 99, 9, Infinity), []);
+	t.teardown(async () => directory.close());
+	t.deepEqual(await directory.filesAgain('d', 99, 9, Infinity), []);
 	directory.isDenying = false;
-	t.is(directory.filesAgain('d', 99, 9, Infinity)?.length, 1);
+	t.is((await directory.filesAgain('d', 99, 9, Infinity))?.length, 1);
 });
 
 test('append lands in the file that has the name, also after it was replaced or removed; few stay open, and none when the backing ends', async t => {

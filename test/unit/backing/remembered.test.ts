@@ -15,35 +15,36 @@ const changedAt = (seconds: number, over: {readonly size?: number; readonly ino?
 	return attributes;
 };
 
-test('read once while nothing changes, again after each change, and for each path', t => {
+test('read once while nothing changes, again after each change, and for each path', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
-	const read = (attributes: Buffer | undefined, path = 'a'): number =>
-		remembered.get(path, attributes, () => ++reads);
-	t.is(read(changedAt(LONG_AGO_S)), 1);
-	t.is(read(changedAt(LONG_AGO_S)), 1);
-	t.is(read(changedAt(LONG_AGO_S), 'b'), 2);
-	t.is(read(changedAt(LONG_AGO_S + 1)), 3);
-	t.is(read(changedAt(LONG_AGO_S + 1, {size: 6})), 4);
-	t.is(read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
-	t.is(read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
+	const read = async (attributes: Buffer | undefined, path = 'a'): Promise<number> =>
+		remembered.get(path, attributes, async () => Promise.resolve(++reads));
+	t.is(await read(changedAt(LONG_AGO_S)), 1);
+	t.is(await read(changedAt(LONG_AGO_S)), 1);
+	t.is(await read(changedAt(LONG_AGO_S), 'b'), 2);
+	t.is(await read(changedAt(LONG_AGO_S + 1)), 3);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {size: 6})), 4);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
 });
 
-test('what was changed a moment ago, or has no attributes, is read each time', t => {
+test('what was changed a moment ago, or has no attributes, is read each time', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
 	const now = Math.floor(Date.now() / 1000);
 	for (const attributes of [changedAt(now), changedAt(now), undefined, undefined])
-		remembered.get('a', attributes, () => ++reads);
+		await remembered.get('a', attributes, async () => Promise.resolve(++reads));
 	t.is(reads, 4);
 });
 
 test('what may change without its attributes is read again after a while', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
-	const read = (keepMs: number): number => remembered.get('a', changedAt(LONG_AGO_S), () => ++reads, keepMs);
-	t.is(read(60_000), 1);
-	t.is(read(60_000), 1);
+	const read = async (keepMs: number): Promise<number> =>
+		remembered.get('a', changedAt(LONG_AGO_S), async () => Promise.resolve(++reads), keepMs);
+	t.is(await read(60_000), 1);
+	t.is(await read(60_000), 1);
 	await delay(20);
-	t.is(read(10), 2);
+	t.is(await read(10), 2);
 });

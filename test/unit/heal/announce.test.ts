@@ -17,7 +17,9 @@ test('this node and the others are ready before the next step; one that hangs is
 	const ready: number[] = [];
 	// The cast: a whole node has forty parts, this step calls these two.
 	const nodeOf = (n: number, ports: object = {}): Node =>
-		({ports, makeReady: async () => Promise.resolve(void ready.push(n))}) as unknown as Node;
+		({
+			ports: {...ports, overlay: {makeReady: async () => Promise.resolve(void ready.push(n))}},
+		}) as unknown as Node;
 	const member = handlerOf(nodeOf(2));
 	const post = async (peer: NodeUuid, {set}: PeerRequest): Promise<unknown> =>
 		peer === uuidOf(2) ? member.announce({set, reason: ''}) : new Promise(() => undefined);
