@@ -199,7 +199,8 @@ export class Guard {
 			const result = run(generation);
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
-			if (!moved() && !this.#mayGoOn(result) && !this.#copyReturns(result)) return result;
+			// `moved` last: the copy serves before the gate refuses.
+			if (!this.#mayGoOn(result) && !this.#copyReturns(result) && !moved()) return result;
 			patience ??= new Patience(this.waitMs);
 			if (!patience.lasts(generation, result === -EIO)) return result;
 			if (moved()) continue;

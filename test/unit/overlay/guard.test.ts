@@ -391,6 +391,23 @@ test('after a late success without a quorum, a read waits until the copy serves 
 	t.is(guard.read(failing), COPY_SERVES);
 });
 
+test('a read that fails while the loop goes over to the copy is sent there, however late it looks at the gate', t => {
+	const {root, gate, set, attach, guard} = setUp();
+	attach(3);
+	set('open', 3);
+	const view = gate.view.bind(gate);
+	const failing = (): number => {
+		gate.view = () => {
+			gate.view = view;
+			root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
+			set('refusing', 3);
+			return view();
+		};
+		return -ERRNO.ENOTCONN;
+	};
+	t.is(guard.read(failing), COPY_SERVES);
+});
+
 test('reads that return from the copy find the root as it was before, and ask for its attributes anew', t => {
 	const {root, attach} = setUp();
 	attach(3);
