@@ -1,4 +1,5 @@
 /** The output of a command: results to standard output, progress and errors to standard error; colours and bars only on a terminal. */
+import {once} from 'node:events';
 import {createInterface} from 'node:readline/promises';
 import {SingleBar} from 'cli-progress';
 
@@ -25,7 +26,12 @@ const ask = async (question: string, signal: AbortSignal): Promise<string | unde
 	if (!process.stdin.isTTY || !process.stderr.isTTY) return undefined;
 	const lines = createInterface({input: process.stdin, output: process.stderr});
 	try {
-		return await lines.question(question, {signal});
+		// Node rejects the question after Ctrl-D, and never answers it when the input ends otherwise.
+		const ended = once(lines, 'close').then(() => '');
+		return await Promise.race([ended, lines.question(question, {signal})]);
+	} catch (error) {
+		if (signal.aborted) throw error;
+		return '';
 	} finally {
 		lines.close();
 	}

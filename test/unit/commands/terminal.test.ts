@@ -1,4 +1,5 @@
 /** How progress looks: plain lines in a pipe, a bar with figures on a terminal; what a retirement asks first. */
+import {spawnSync} from 'node:child_process';
 import {PassThrough} from 'node:stream';
 import test from 'ava';
 import {countText, progressOn, RateMeter, type Terminal} from '../../../src/commands/terminal.ts';
@@ -70,4 +71,19 @@ test('figures as text', t => {
 	t.is(countText(3, undefined, undefined), '3');
 	t.is(countText(3, 18, undefined), '3 of 18');
 	t.is(countText(3, 18, 1.6), '3 done, 15 pending, 2/s');
+});
+
+test('the end of the input at a question is an empty answer', t => {
+	const module = new URL('../../../src/commands/terminal.js', import.meta.url).href;
+	const code = `import {processTerminal} from '${module}';
+		process.stdin.isTTY = process.stderr.isTTY = true;
+		process.stderr.columns = 80;
+		console.log(JSON.stringify(await processTerminal().ask('Sure? ', new AbortController().signal)));`;
+	for (const input of ['\x04', '']) {
+		const {stdout, status} = spawnSync(process.execPath, ['--input-type=module', '-e', code], {
+			input,
+			encoding: 'utf8',
+		});
+		t.deepEqual({stdout, status}, {stdout: '""\n', status: 0});
+	}
 });
