@@ -1,5 +1,6 @@
 /** A directory that may hang (a private mount, or a local directory), with a deadline for each call. */
 import path from 'node:path';
+import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {BackingDirectory, type Dirent} from './directory.ts';
@@ -9,7 +10,7 @@ type CallName = Exclude<keyof BackingDirectory, 'close'>;
 type CallResults = {readonly [K in CallName]: Awaited<ReturnType<BackingDirectory[K]>>};
 
 interface CallOptions {
-	/** From the call to the answer, including the wait for earlier calls. */
+	/** From the call to the answer, including the wait for earlier calls. Up to as long again if this thread was busy meanwhile. */
 	readonly timeoutMs: number;
 }
 
@@ -95,7 +96,10 @@ export const requireMissing = async (files: Pick<Directory, 'listAgain'>, file: 
 interface Call {
 	readonly name: CallName;
 	readonly args: readonly unknown[];
-	readonly timer: NodeJS.Timeout;
+	readonly timeoutMs: number;
+	timer: NodeJS.Timeout;
+	/** How busy this thread had been when the call was asked for. */
+	readonly busySince: EventLoopUtilization;
 	readonly resolve: (value: unknown) => void;
 	readonly reject: (error: Error) => void;
 }
@@ -170,9 +174,16 @@ class QueuedBacking implements Backing {
 		if (this.#closed !== undefined) throw this.#closedError();
 		if (this.#queue.length >= MAX_QUEUED) throw timeoutError(this.root, name, 'too many calls are waiting');
 		const value = await new Promise<unknown>((resolve, reject) => {
-			// After the answers that have arrived: this thread itself may have been busy until now.
-			const timer = setTimeout(() => setImmediate(() => this.#late(call, timeoutMs)), timeoutMs);
-			const call: Call = {name, args, timer, resolve, reject};
+			const timer = setTimeout(() => this.#due(call), timeoutMs);
+			const call: Call = {
+				name,
+				args,
+				timeoutMs,
+				timer,
+				busySince: performance.eventLoopUtilization(),
+				resolve,
+				reject,
+			};
 			this.#queue.push(call);
 			if (this.#silent) this.#failWaiting();
 			else this.#next();
@@ -188,14 +199,14 @@ class QueuedBacking implements Backing {
 	}
 
 	async #make(call: Call): Promise<void> {
-		const {name, args, timer} = call;
+		const {name, args} = call;
 		// It may have been kept beyond its deadline.
-		if (name === 'unlock') timer.refresh();
+		if (name === 'unlock') this.#allow(call, call.timeoutMs);
 		const [outcome] = await Promise.allSettled([Reflect.apply(this.#directory[name], this.#directory, args)]);
 		const wasLate = this.#silent;
 		this.#current = undefined;
 		this.#silent = false;
-		clearTimeout(timer);
+		clearTimeout(call.timer);
 		if (name === 'unlock') this.#locked.delete(args[0]);
 		else if (name === 'tryLock' && outcome.status === 'fulfilled' && outcome.value === true) {
 			const file = String(args[0]);
@@ -208,7 +219,19 @@ class QueuedBacking implements Backing {
 		this.#next();
 	}
 
-	#late(call: Call, timeoutMs: number): void {
+	/** A call goes on only at turns of this thread. The time in which that was busy, as with an fsync(2), is not the mount's. */
+	#due(call: Call): void {
+		this.#allow(call, Math.min(call.timeoutMs, performance.eventLoopUtilization(call.busySince).active));
+	}
+
+	/** The call is late after that time, and after the answers that have arrived by then. */
+	#allow(call: Call, ms: number): void {
+		clearTimeout(call.timer);
+		call.timer = setTimeout(() => setImmediate(() => this.#late(call)), ms);
+	}
+
+	#late(call: Call): void {
+		const {timeoutMs} = call;
 		const queued = this.#queue.indexOf(call);
 		if (queued === -1 && call !== this.#current) return;
 		debug('%s: %s is late after %d ms', this.root, call.name, timeoutMs);

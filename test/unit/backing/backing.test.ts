@@ -227,6 +227,8 @@ const withBigFile = async (t: ExecutionContext): Promise<{root: string; backing:
 	return made;
 };
 
+const block = (ms: number): void => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+
 const becomesFree = async (other: Backing, file: string): Promise<boolean> => {
 	for (const end = performance.now() + 30_000; performance.now() < end;) {
 		if (await other.call('tryLock', [file], T)) return true;
@@ -294,14 +296,27 @@ test.serial(
 		await Promise.allSettled([read(), read(), backing.call('unlock', ['own'], {timeoutMs: 1})]);
 		t.true(await becomesFree(other, 'own'));
 
-		// This thread is busy beyond the deadline, and the lock takes several turns of it.
-		const late = backing.call('tryLock', ['late'], {timeoutMs: 1});
-		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
-		await t.throwsAsync(late, {code: 'HEKAFS_TIMEOUT'});
+		// The lock takes several turns of this thread, each of which is longer than the deadline.
+		let isSlow = true;
+		const dawdle = (): void => {
+			block(3);
+			if (isSlow) setImmediate(dawdle);
+		};
+		setImmediate(dawdle);
+		await t.throwsAsync(backing.call('tryLock', ['late'], {timeoutMs: 1}), {code: 'HEKAFS_TIMEOUT'});
+		isSlow = false;
 		await untilAnswered(backing);
 		t.true(await becomesFree(other, 'late'));
 	},
 );
+
+test.serial('the time in which this thread is busy does not make a call late', async t => {
+	const {root, backing} = await setUp(t);
+	await writeFile(join(root, 'a'), 'content');
+	const read = backing.call('read', ['a', 10], {timeoutMs: 1000});
+	block(1100);
+	t.is((await read)?.toString(), 'content');
+});
 
 test('closed, it answers calls with an error and may be closed again', async t => {
 	const {backing} = await setUp(t);
