@@ -32,13 +32,18 @@ fi
 echo '{"type": "commonjs"}' >dist/bin.new/package.json
 cat >dist/bin.new/hekafsd.js <<'END'
 #!/usr/bin/env node
-// Calls that hang in a mount can take 13 threads, and name lookups 16. The first call starts the pool; no other program is to get its size.
-process.env.UV_THREADPOOL_SIZE = '32';
+// Calls that hang in a mount can take some 20 threads, and name lookups half of all. The first call starts the pool; no other program is to get its size.
+process.env.UV_THREADPOOL_SIZE = '48';
 require('node:fs').access('/', () => undefined);
 delete process.env.UV_THREADPOOL_SIZE;
 import('./hekafsd.mjs');
 END
-printf '%s\n' '#!/usr/bin/env node' "import('./hfs-config.mjs');" >dist/bin.new/hfs-config.js
+cat >dist/bin.new/hfs-config.js <<'END'
+#!/usr/bin/env node
+// As Node ends a module that waits for what can't come any more. Until it has set a code, that is no success.
+process.exitCode = 13;
+import('./hfs-config.mjs');
+END
 chmod +x dist/bin.new/{hekafsd,hfs-config}.js
 rm -rf dist/bin
 mv dist/bin.new dist/bin

@@ -162,14 +162,13 @@ nativeTest(
 );
 
 /** Kills hekafsd just before or after it names its own anchor, while the former one is there, too. */
-const DIES_BETWEEN_ANCHORS = `import fs from 'node:fs'; import {syncBuiltinESMExports} from 'node:module';
+const DIES_BETWEEN_ANCHORS = `const fs = require('node:fs');
 const {renameSync: rename} = fs;
 fs.renameSync = (from, to) => {
 	if (!to.endsWith('anchor.json')) return rename(from, to);
 	if (process.env.DIES === 'after') rename(from, to);
 	process.kill(process.pid, 'SIGKILL');
-};
-syncBuiltinESMExports();`;
+};`;
 
 nativeTest(['root', 'fuse'], 'kill -9 while there are two anchors: one goes, the mount stays', async t => {
 	const moments = ['before', 'after'];

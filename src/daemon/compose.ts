@@ -16,7 +16,7 @@ import {isClean} from '../heal/heal-counter.ts';
 import {Journal} from '../heal/journal.ts';
 import {keptLockCheck, type KeptLockCheck} from '../heal/lock-check.ts';
 import {Loop} from '../heal/loop.ts';
-import {LocalMount} from '../heal/mount-backing.ts';
+import {LocalMount} from '../heal/local-mount.ts';
 import {NodeStateStore} from '../heal/node-state-store.ts';
 import {Node} from '../heal/node.ts';
 import {PeerHandler} from '../heal/peer-handler.ts';
@@ -463,7 +463,7 @@ export const compose = async (
 	};
 	if (left === undefined) await parts.plugins.load();
 	else parts.plugins.expect(left.patterns);
-	stack.add(async () => parts.plugins.stop());
+	stack.add(() => parts.plugins.stop());
 	if (left !== undefined) {
 		const set = node.state?.set;
 		node.current = set && (await gluster.find(set, left.generation, left.wasKilled));

@@ -3,7 +3,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {connect} from 'node:net';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {openBacking} from '../backing/backing.ts';
+import {type Backing, openBacking} from '../backing/backing.ts';
 import {countBlame, forgetBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
 import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -176,9 +176,13 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	#use(set: ServerSet, generation: Generation, mount: ClientMount): GenerationMount {
 		const {connection} = mount;
-		// Two, so that a look never waits behind a slow change.
-		const looking = openBacking({root: mount.directory, connection});
-		const changing = openBacking({root: mount.directory, connection});
+		const backings = new Map<string, Backing>();
+		const backingOf = (user: string): Backing => {
+			const backing = backings.get(user) ?? openBacking({root: mount.directory, connection});
+			backings.set(user, backing);
+			return backing;
+		};
+		const looking = backingOf('looks');
 		const up = async (): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await looking.call('read', [REPLICATE_META, META_MAX_BYTES], {timeoutMs: LOOK_TIMEOUT_MS})
@@ -204,12 +208,13 @@ export class GlusterPorts implements Mounts, Bricks {
 			connection,
 			clientPid: mount.pid,
 			looking: backingStore(looking),
-			store: backingStore(changing),
+			store: backingStore(backingOf('changes')),
+			backingOf,
 			up,
 			reachable: async () => reachableServers(set, this.addressOf),
 			alive: async () => Promise.resolve(mount.alive()),
 			end: async () => {
-				await Promise.all([looking[Symbol.asyncDispose](), changing[Symbol.asyncDispose]()]);
+				await Promise.all([...backings.values()].map(async backing => backing[Symbol.asyncDispose]()));
 				await mount.unmount().catch(() => undefined);
 			},
 		};

@@ -14,33 +14,12 @@ import {FileVersions} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {repeat} from '../repeat.ts';
-import {MountBacking} from './mount-backing.ts';
 import {type Node} from './node.ts';
-import {type GenerationMount} from './ports.ts';
 
 /** No writer waits for the journal, but a call that hangs must be noticed. */
 const TIMEOUT_MS = 10_000;
 
 export const filesOf = (backing: Backing): JournalFiles => directoryOf(backing, () => TIMEOUT_MS);
-
-/** The files of the mount in use, through a backing of its own. */
-class MountFiles {
-	readonly #mounts = new MountBacking();
-	#backing: Backing | undefined;
-	#files: JournalFiles | undefined;
-
-	/** @param mount undefined: nothing is mounted */
-	of(mount: GenerationMount | undefined): JournalFiles | undefined {
-		const backing = this.#mounts.of(mount);
-		if (backing !== this.#backing) this.#files = backing === undefined ? undefined : filesOf(backing);
-		this.#backing = backing;
-		return this.#files;
-	}
-
-	async end(): Promise<void> {
-		await this.#mounts.end();
-	}
-}
 
 /**
  * How often records are written. The servers serve the users, too: on busy ones all work for the journal takes no more than a sixth of the
@@ -87,7 +66,6 @@ export interface JournalFigures {
 
 export class Journal {
 	readonly #o: JournalOptions;
-	readonly #mounts = new MountFiles();
 	readonly #history: HistoryKeeper;
 	readonly #versions = new FileVersions();
 	readonly #keeper: JournalKeeper;
@@ -119,9 +97,7 @@ export class Journal {
 			},
 			onProblem: problem => node.ports.log(`the journal can't be written now: ${describeError(problem)}`),
 		});
-		this.#history = new HistoryKeeper(node.self, () =>
-			this.#mayWrite() ? this.#mounts.of(node.current) : undefined,
-		);
+		this.#history = new HistoryKeeper(node.self, () => (this.#mayWrite() ? this.#files() : undefined));
 		this.#follower = new JournalFollower({
 			// The mount of a node that defers is cut off.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
@@ -181,7 +157,6 @@ export class Journal {
 		await this.settle();
 		const last = this.#o.overlay()?.records.counter;
 		if (last !== undefined && this.#keeper.waiting === 0) this.#o.counter.close(last);
-		await this.#mounts.end();
 	}
 
 	/** The audit trail as it stands in the filesystem. Rejects when the filesystem can't be read. */
@@ -259,7 +234,8 @@ export class Journal {
 	}
 
 	#files(): JournalFiles | undefined {
-		return this.#mounts.of(this.#o.node.current);
+		const backing = this.#o.node.current?.backingOf('journal');
+		return backing && filesOf(backing);
 	}
 
 	/**

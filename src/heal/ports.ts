@@ -2,6 +2,7 @@
  * The interfaces through which heal/ uses the rest of the daemon; compose.ts checks that gluster/, discovery/, http/ and overlay/ implement
  * them.
  */
+import {type Backing} from '../backing/backing.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
@@ -49,6 +50,11 @@ export interface GenerationMount {
 	/** For looks, which never wait behind a change. */
 	readonly looking: Store;
 	readonly store: Store;
+	/**
+	 * The same backing at each call, until the mount ends. So no user waits behind another, and one whose call hangs takes no further thread
+	 * of the pool.
+	 */
+	backingOf(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
 	/** The servers whose bricks the client is connected to. Rejects when the mount does not answer. */
 	up(): Promise<ReadonlySet<NodeUuid>>;
 	/** Servers whose bricks take a connection now; never rejects. */

@@ -6,7 +6,6 @@ import {join} from 'node:path';
 import {entriesOf} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {matcherOf} from '../globs.ts';
-import {MountBacking} from '../heal/mount-backing.ts';
 import {type Node} from '../heal/node.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
@@ -51,7 +50,6 @@ const MOVES = new Set<JournalRecord['operation']>(['rename', 'exchange']);
 class DaemonHooks {
 	readonly #o: DaemonHooksOptions;
 	readonly #hooks: Hooks;
-	readonly #mounts = new MountBacking();
 	#end: (() => void) | undefined;
 	#matches: (path: string) => boolean = () => false;
 	/** Whether a reported change may concern a hook. */
@@ -88,7 +86,7 @@ class DaemonHooks {
 		if (!changed || this.#isStopped) return false;
 		this.#matches = matcherOf(this.#hooks.patterns);
 		this.#isToLook = true;
-		if (this.all.length === 0) void this.#rest();
+		if (this.all.length === 0) this.#rest();
 		else this.#end ??= repeat(ASKING, async () => this.#turn());
 		return true;
 	}
@@ -107,16 +105,15 @@ class DaemonHooks {
 	}
 
 	/** For good. */
-	async stop(): Promise<void> {
+	stop(): void {
 		this.#isStopped = true;
-		await this.#rest();
+		this.#rest();
 	}
 
-	async #rest(): Promise<void> {
+	#rest(): void {
 		this.#end?.();
 		this.#end = undefined;
 		this.#hooks.end();
-		await this.#mounts.end();
 	}
 
 	#concerns(path: Uint8Array): boolean {
@@ -139,7 +136,7 @@ class DaemonHooks {
 	async #turn(): Promise<void> {
 		const {node, log} = this.#o;
 		const mount = node.current;
-		const backing = this.#mounts.of(mount);
+		const backing = mount?.backingOf('plugins');
 		const nowMs = performance.now();
 		const isDue = this.#isToLook || nowMs >= this.#lookDueMs || this.#hooks.isDue(nowMs);
 		if (!isDue || backing === undefined || !this.#isAgreed(mount)) return;
@@ -221,13 +218,13 @@ export class Plugins implements Validation {
 	}
 
 	/** Stops the hooks before the overlay is unmounted, which they may be using. Validators are needed until then. */
-	async stopHooks(): Promise<void> {
+	stopHooks(): void {
 		this.#end?.();
-		await this.#hooks.stop();
+		this.#hooks.stop();
 	}
 
-	async stop(): Promise<void> {
-		await this.stopHooks();
+	stop(): void {
+		this.stopHooks();
 		this.#validators.end();
 	}
 

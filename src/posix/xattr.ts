@@ -57,7 +57,7 @@ export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
 /** @param into empty: only the size is asked for. @returns size of the list of NUL-terminated names */
-export const llistxattr = (path: CString, into: Buffer): number => checked(sysLList(path, into, into.length));
+const llistxattr = (path: CString, into: Buffer): number => checked(sysLList(path, into, into.length));
 export const lremovexattr = (path: CString, name: CString): number => checked(sysLRemove(path, name));
 
 // By descriptor (not O.PATH: EBADF).

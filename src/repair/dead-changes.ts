@@ -2,7 +2,6 @@
  * Removes the marks of changes that were cut off, with a client (docs/adr/0055) or with a server's power (0069), so that they don't spoil
  * the heal of a server that is away.
  */
-import {openBacking} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {type ChangeMarks} from '../gluster/cut-changes.ts';
 import {seesAll} from '../heal/look.ts';
@@ -69,9 +68,9 @@ export class DeadChanges {
 	async #finish(brick: string): Promise<void> {
 		const {current, contradictory} = this.#node;
 		if (current?.connection === undefined) return;
+		const backing = current.backingOf('repair');
 		const found = new Set<string>();
 		for await (const {gfid, directory, names} of this.#marks.half(brick)) {
-			await using backing = openBacking({root: current.path, connection: current.connection});
 			const above = directory.length === 0 ? '' : `${directory.toString('latin1')}/`;
 			let isWhole = true;
 			for (let i = 0; i < names.length; i += NAMES_MAX) {

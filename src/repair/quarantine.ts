@@ -19,7 +19,6 @@ import path from 'node:path';
 import {type Backing} from '../backing/backing.ts';
 import {writeArchive} from '../backup/archive.ts';
 import {HekafsError} from '../errors.ts';
-import {MountBacking} from '../heal/mount-backing.ts';
 import {type Node} from '../heal/node.ts';
 import {MACHINERY} from '../heal/store.ts';
 import {encodeJson} from '../membership/decode.ts';
@@ -160,7 +159,6 @@ export class Quarantine {
 	readonly #node: Node;
 	readonly #staging: Staging;
 	readonly #limits: QuarantineLimits;
-	readonly #mounts = new MountBacking();
 	#pruneAtMs = 0;
 	/** What was too old or too much an hour ago: the clock may be wrong for a moment. */
 	#outdated: ReadonlySet<string> = new Set();
@@ -240,12 +238,8 @@ export class Quarantine {
 		return chosen.length;
 	}
 
-	async end(): Promise<void> {
-		await this.#mounts.end();
-	}
-
 	#backing(): Backing {
-		const backing = this.#mounts.of(this.#node.current);
+		const backing = this.#node.current?.backingOf('quarantine');
 		if (backing !== undefined) return backing;
 		throw new HekafsError('HEKAFS_MOUNT_LOST', 'the config filesystem is not mounted', {
 			remedy: 'Look with: hfs_config status',

@@ -86,7 +86,6 @@ export class RepairSchedule {
 	async stop(): Promise<void> {
 		this.#end();
 		await this.#running;
-		await this.#o.quarantine.end();
 	}
 
 	/** The repairs that would be made now, for `hfs_config plan`. */

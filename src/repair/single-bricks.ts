@@ -295,12 +295,9 @@ export class GlusterRepair implements RepairPort {
 		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
 	}
 
-	async lookUp(
-		{path: root, connection}: GenerationMount,
-		paths: readonly string[],
-	): Promise<readonly string[]> {
-		if (connection === undefined) return [];
-		await using backing = openBacking({root, connection});
+	async lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]> {
+		if (mount.connection === undefined) return [];
+		const backing = mount.backingOf('repair');
 		const split: string[] = [];
 		for (const file of paths.filter(each => each !== '')) {
 			const {dir, base} = path.parse(file);

@@ -170,3 +170,8 @@ export const treeOfSet = (set: ServerSet): MemoryTree => {
 	}
 	return tree;
 };
+
+/** `backingOf` of a mount in memory: only the journal, plugins and repairs have one. */
+export const noBacking = (): never => {
+	throw new Error('a mount in memory has no backing');
+};

@@ -21,7 +21,7 @@ import {type StatusReport} from '../../src/membership/report.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Answer} from '../../src/membership/vote.ts';
 import {NotConnected, type ReplicaClient} from './memory-bricks.ts';
-import {type Carry, memoryStore} from './memory-store.ts';
+import {type Carry, memoryStore, noBacking} from './memory-store.ts';
 import {type Machine} from './simulated-machine.ts';
 import {serverOf} from './sets.ts';
 
@@ -259,6 +259,7 @@ export class Daemon {
 				return ended;
 			},
 			path: `/gen/${generation}`,
+			backingOf: noBacking,
 			looking: memoryStore(client, holder, look),
 			store: memoryStore(client, holder, change, look),
 			up: async () => {

@@ -42,6 +42,6 @@ test('hekafsd has a pool for all calls that may hang, and passes its size on to 
 		encoding: 'utf8',
 	});
 	const [threads, size] = output.trim().split('\n').at(-1)!.split(' ');
-	t.true(Number(threads) > 32, output);
+	t.true(Number(threads) > 48, output);
 	t.is(size, 'undefined');
 });

@@ -7,7 +7,7 @@ import {type GenerationMount} from '../../../src/heal/ports.ts';
 import {Gate} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {FakeClock} from '../../support/fake-clock.ts';
-import {atOnce, memoryStore, treeOfSet} from '../../support/memory-store.ts';
+import {atOnce, memoryStore, treeOfSet, noBacking} from '../../support/memory-store.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 import {type Daemon} from '../../support/simulated-daemon.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
@@ -30,6 +30,7 @@ const race = async (
 		generation: generation as Generation,
 		set: SET,
 		path: `/gen/${generation}`,
+		backingOf: noBacking,
 		looking: store,
 		store,
 		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {BrickWatch, type Look, lookThrough, QuorumWatch, STUCK_AFTER_MS} from '../../../src/heal/look.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
-import {atOnce, memoryStore, treeOfSet} from '../../support/memory-store.ts';
+import {atOnce, memoryStore, treeOfSet, noBacking} from '../../support/memory-store.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
 import {generationOf} from '../../support/sets.ts';
 
@@ -36,6 +36,7 @@ const lookWithout = async (path: string, {isListed}: {readonly isListed: boolean
 		generation: generationOf(1),
 		set: SET,
 		path: '/gen/1',
+		backingOf: noBacking,
 		looking: {...store, listAgain},
 		store,
 		up,
