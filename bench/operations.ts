@@ -7,6 +7,8 @@ export interface Operation {
 	readonly does?: string;
 	/** Measured in a tree that nobody has changed for REST_MS. */
 	readonly atRest?: true;
+	/** How long it runs before it is measured, where hekafsd needs that to notice a pattern. */
+	readonly warmUpMs?: number;
 	/** Changes the filesystem. */
 	readonly mutates?: true;
 	/** Moves a fixed amount of data instead of running for a fixed time; one operation is 128 KiB. */
@@ -23,7 +25,7 @@ export const REST_MS = 12_000;
 export const OPERATIONS: readonly Operation[] = [
 	{name: 'stat-cached', title: 'stat', atRest: true},
 	{name: 'stat-forced', title: 'stat, uncached (AT_STATX_FORCE_SYNC)', atRest: true},
-	{name: 'stat-absent', title: 'stat of an absent name', atRest: true},
+	{name: 'stat-absent', title: 'stat of an absent name', atRest: true, warmUpMs: 1000},
 	{name: 'open-read', title: 'open, read 4 KiB, close', atRest: true},
 	{name: 'readdir', title: 'readdir of 1,000', atRest: true},
 	{name: 'readdir-stat', title: 'readdir of 1,000, stat of each', atRest: true},

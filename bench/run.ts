@@ -133,6 +133,8 @@ const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Samp
 			for (const clients of CLIENTS)
 				for (const o of operations) {
 					for (const row of turn) {
+						if (o.warmUpMs !== undefined && row.name.startsWith('overlay'))
+							await client.measure(row, o, 1, {...amount, milliseconds: o.warmUpMs});
 						const {perSecond, p50Us, cpuUs} = await client.measure(row, o, clients, amount);
 						const [{name: operation}, {name}] = [o, row];
 						if (round > 0) samples.push({round, row: name, operation, clients, perSecond, p50Us, cpuUs});
