@@ -1,0 +1,64 @@
+#!/bin/bash
+# Processes that look for a new name of a FUSE filesystem at the same time share one LOOKUP. Once its entry time-out is over, each of them
+# sends its own. So a cached name that has just expired costs more than one that was never seen. The filesystem gets the later ones after it
+# has answered the first, and can't tell them from the lookups that precede mkdir(2) or O_EXCL, which pass the cache on purpose.
+#
+# Version:  bindfs 1.14.7 with libfuse 3.14.0 (Debian 12), on the Linux of this machine (seen on 6.18).
+# Expected: one LOOKUP for eight processes, both times.
+# Seen:     1 LOOKUP for a name that the kernel does not know, 8 for the same name after its time-out.
+#
+# Needs root (namespaces, FUSE). Exit status 0: still so.
+set -euo pipefail
+
+if [ "${1-}" != inside ]; then
+	work=$(mktemp -d)
+	trap 'rm -rf "$work"' EXIT
+	trap 'exit 1' HUP INT TERM
+	mkdir "$work"/{packages,root}
+	cd "$work/packages"
+	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse3-3=3.14.0-4
+	for package in *.deb; do dpkg -x "$package" "$work/root"; done
+	cd "$OLDPWD"
+	# All processes and mounts end with these namespaces.
+	timeout -s KILL 60 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
+	exit
+fi
+
+cd "$2"
+LD_LIBRARY_PATH=$(printf '%s:' "$PWD"/root/{,usr/}lib/*-linux-gnu)
+export LD_LIBRARY_PATH
+mkdir files mount
+echo content >files/f
+root/usr/bin/bindfs -f -d -o attr_timeout=600,entry_timeout=1 files mount >log 2>&1 &
+server=$!
+for _ in {1..100}; do
+	mountpoint -q mount && break
+	sleep 0.1
+done
+mountpoint -q mount || { cat log && exit 1; }
+# The root's attributes are cached from here on.
+stat mount >/dev/null
+
+# Prints how many LOOKUPs eight processes send. The filesystem stands still until all of them wait in the kernel.
+lookups() {
+	local before readers=()
+	before=$(grep -c 'opcode: LOOKUP' log || true)
+	kill -STOP "$server"
+	for _ in {1..8}; do
+		[ -e mount/f ] &
+		readers+=($!)
+	done
+	for reader in "${readers[@]}"; do
+		until grep -qE 'request_wait_answer|d_alloc_parallel' "/proc/$reader/stack"; do sleep 0.05; done
+	done
+	kill -CONT "$server"
+	wait "${readers[@]}"
+	echo $(($(grep -c 'opcode: LOOKUP' log) - before))
+}
+
+new=$(lookups)
+sleep 1.5
+expired=$(lookups)
+echo "a new name: $new LOOKUP"
+echo "the same name, expired: $expired LOOKUP"
+[ "$new $expired" = '1 8' ]
