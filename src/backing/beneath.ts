@@ -33,18 +33,16 @@ export const parentOf = (path: Uint8Array): Uint8Array =>
 const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
 
 /**
- * Opens what the path names. Every part but the last is a directory of the tree itself.
- * @param root an open directory
- * @param path from there, as bytes
+ * Opens a directory of the tree, by a path whose parts are all directories of the tree itself.
+ * @param root followed wherever it leads
  * @returns a descriptor or a negative errno
  */
-const openBeneath = (root: number, path: Uint8Array, flags: number): number => {
+const openDirectory = (root: string, path: Uint8Array): number => {
 	const parts = componentsOf(path);
-	let fd = openat(root, cstring('.'), DIRECTORY);
-	for (const [i, part] of parts.entries()) {
+	let fd = openat(AT_FDCWD, cstring(root), DIRECTORY);
+	for (const part of parts) {
 		if (fd < 0) break;
-		const last = i === parts.length - 1;
-		const next = openat(fd, cstring(part), last ? flags | O.CLOEXEC : DIRECTORY | O.NOFOLLOW);
+		const next = openat(fd, cstring(part), DIRECTORY | O.NOFOLLOW);
 		close(fd);
 		fd = next;
 	}
@@ -66,9 +64,7 @@ export class ResolvedPath implements Disposable {
 	 * @throws the system error: ENOTDIR where a symbolic link or a file is on the way
 	 */
 	constructor(root: string, path: Uint8Array) {
-		const top = openat(AT_FDCWD, cstring(root), DIRECTORY);
-		this.#directory = top < 0 ? top : openBeneath(top, parentOf(path), DIRECTORY | O.NOFOLLOW);
-		if (top >= 0) close(top);
+		this.#directory = openDirectory(root, parentOf(path));
 		if (this.#directory < 0)
 			throw systemError(errnoName(this.#directory), `${root}/${Buffer.from(path).toString()}`);
 		this.full = this.beside(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
