@@ -271,5 +271,25 @@ class QueuedBacking implements Backing {
 	}
 }
 
+/** One backing for each user of a mount: the same at each call, so that a user whose call hangs takes no further thread of the pool. */
+export class Backings implements AsyncDisposable {
+	readonly #options: BackingOptions;
+	readonly #byUser = new Map<string, Backing>();
+
+	constructor(options: BackingOptions) {
+		this.#options = options;
+	}
+
+	of(user: string): Backing {
+		const backing = this.#byUser.get(user) ?? new QueuedBacking(this.#options);
+		this.#byUser.set(user, backing);
+		return backing;
+	}
+
+	async [Symbol.asyncDispose](): Promise<void> {
+		await Promise.all([...this.#byUser.values()].map(async backing => backing[Symbol.asyncDispose]()));
+	}
+}
+
 /** The first call opens the directory. */
 export const openBacking = (options: BackingOptions): Backing => new QueuedBacking(options);

@@ -3,7 +3,7 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {connect} from 'node:net';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Backing, openBacking} from '../backing/backing.ts';
+import {Backings} from '../backing/backing.ts';
 import {countBlame, forgetBlame, isMarked, markNewBrick} from '../gluster/blame.ts';
 import {type BrickOptions, startBrick, stopBrick} from '../gluster/brick.ts';
 import {
@@ -176,13 +176,8 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	#use(set: ServerSet, generation: Generation, mount: ClientMount): GenerationMount {
 		const {connection} = mount;
-		const backings = new Map<string, Backing>();
-		const backingOf = (user: string): Backing => {
-			const backing = backings.get(user) ?? openBacking({root: mount.directory, connection});
-			backings.set(user, backing);
-			return backing;
-		};
-		const looking = backingOf('looks');
+		const backings = new Backings({root: mount.directory, connection});
+		const looking = backings.of('looks');
 		const up = async (): Promise<ReadonlySet<NodeUuid>> => {
 			const text = (
 				await looking.call('read', [REPLICATE_META, META_MAX_BYTES], {timeoutMs: LOOK_TIMEOUT_MS})
@@ -208,13 +203,13 @@ export class GlusterPorts implements Mounts, Bricks {
 			connection,
 			clientPid: mount.pid,
 			looking: backingStore(looking),
-			store: backingStore(backingOf('changes')),
-			backingOf,
+			store: backingStore(backings.of('changes')),
+			backingOf: user => backings.of(user),
 			up,
 			reachable: async () => reachableServers(set, this.addressOf),
 			alive: async () => Promise.resolve(mount.alive()),
 			end: async () => {
-				await Promise.all([...backings.values()].map(async backing => backing[Symbol.asyncDispose]()));
+				await backings[Symbol.asyncDispose]();
 				await mount.unmount().catch(() => undefined);
 			},
 		};

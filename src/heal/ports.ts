@@ -50,10 +50,7 @@ export interface GenerationMount {
 	/** For looks, which never wait behind a change. */
 	readonly looking: Store;
 	readonly store: Store;
-	/**
-	 * The same backing at each call, until the mount ends. So no user waits behind another, and one whose call hangs takes no further thread
-	 * of the pool.
-	 */
+	/** As `Backings.of`, until the mount ends. No user waits behind another. */
 	backingOf(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
 	/** The servers whose bricks the client is connected to. Rejects when the mount does not answer. */
 	up(): Promise<ReadonlySet<NodeUuid>>;

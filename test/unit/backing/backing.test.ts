@@ -20,7 +20,7 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
 import {errorCodeOf} from '../../../src/errors.ts';
-import {entriesOf, errnoOf, openBacking, type Backing} from '../../../src/backing/backing.ts';
+import {Backings, entriesOf, errnoOf, openBacking, type Backing} from '../../../src/backing/backing.ts';
 
 const T = {timeoutMs: 30_000};
 
@@ -355,4 +355,14 @@ test('closed during a call, it ends its locks after that call', async t => {
 	await backing[Symbol.asyncDispose]();
 	await running;
 	t.true(await becomesFree(other, 'l'));
+});
+
+test('each user of a mount keeps one backing of its own, and all end with the mount', async t => {
+	const backings = new Backings({root: (await setUp(t)).root});
+	const [one, other] = [backings.of('one'), backings.of('other')];
+	t.is(backings.of('one'), one);
+	t.not(one, other);
+	await backings[Symbol.asyncDispose]();
+	for (const backing of [one, other])
+		await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_NOT_RUNNING'});
 });
