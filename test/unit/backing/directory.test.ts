@@ -39,11 +39,21 @@ test('states: each path gets its own answer: in several directories, odd names, 
 	for (const [name, size] of sizes)
 		await writeFile(Buffer.from(`${root}/${name}`, 'latin1'), Buffer.alloc(size));
 	await using backing = openBacking({root});
-	const asked = [...sizes.keys(), 'absent', 'a/absent', 'absent/one', 'top/one', 'link/one', 'link', ''];
+	const asked = [
+		...sizes.keys(),
+		'absent',
+		'a/absent',
+		'absent/one',
+		'top/one',
+		'link/one',
+		'link/b/deep',
+		'link',
+		'',
+	];
 	const found = await backing.call('states', [asked], T);
 	t.deepEqual(
 		found.slice(0, -2).map(state => state?.size),
-		[...sizes.values(), ...Array.from({length: 5}, () => undefined)],
+		[...sizes.values(), ...Array.from({length: 6}, () => undefined)],
 	);
 	t.deepEqual(
 		found.slice(-2).map(state => (state!.mode & 0o170000).toString(8)),
