@@ -20,7 +20,7 @@ rm -rf dist/bin.new
 # all that belongs to it along, into each thread.
 node_modules/.bin/esbuild "${entries[@]/#/dist/src/}" --bundle --splitting --format=esm --platform=node --target=node20.19 \
 	--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --out-extension:.js=.mjs \
-	 --outdir=dist/bin.new --log-level=warning
+	--outdir=dist/bin.new --log-level=warning
 # One character beyond Latin-1, and V8 keeps all of a file with two bytes for each: in every thread that loads it. Comments have them.
 sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.mjs
 if grep -nP '[^\x00-\xFF]' dist/bin.new/*.mjs; then

@@ -3,7 +3,7 @@
  * who adds one makes all changes slower.
  */
 import {fileURLToPath} from 'node:url';
-import {mountGeneration} from '../../src/gluster/client-mount.ts';
+import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
 import {run} from '../support/child.ts';
 import {GlusterLab} from '../support/gluster-lab.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
@@ -12,6 +12,12 @@ import {nativeTest} from '../support/requirements.ts';
 const PROGRAM = fileURLToPath(new URL('../../../native-tests/support/questions.py', import.meta.url));
 /** What the private mount's kernel knows does not expire meanwhile, however slow the machine is. */
 const LONG_S = 600;
+
+const mountThatForgetsNothing = async (lab: GlusterLab): Promise<ClientMount> => {
+	await lab.prepare(1);
+	await lab.start(1);
+	return mountGeneration({...lab.mountOptions(1), attributeTimeoutS: LONG_S, entryTimeoutS: LONG_S});
+};
 
 interface Answer {
 	readonly times: number;
@@ -33,10 +39,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
 
 nativeTest(['root', 'fuse', 'gluster'], 'the servers are asked no more often than it takes', async t => {
 	await using lab = await GlusterLab.make();
-	await lab.prepare(1);
-	await lab.start(1);
-	const times = {attributeTimeoutS: LONG_S, entryTimeoutS: LONG_S};
-	await using mount = await mountGeneration({...lab.mountOptions(1), ...times});
+	await using mount = await mountThatForgetsNothing(lab);
 	await withOverlay(
 		t,
 		async ({mnt, ok}) => {
@@ -71,10 +74,7 @@ nativeTest(
 	'programs that find a name expired together ask no server',
 	async t => {
 		await using lab = await GlusterLab.make();
-		await lab.prepare(1);
-		await lab.start(1);
-		const times = {attributeTimeoutS: LONG_S, entryTimeoutS: LONG_S};
-		await using mount = await mountGeneration({...lab.mountOptions(1), ...times});
+		await using mount = await mountThatForgetsNothing(lab);
 		await withOverlay(
 			t,
 			async ({pid, ok}) => {

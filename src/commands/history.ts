@@ -2,13 +2,13 @@
 import {isUtf8} from 'node:buffer';
 import {spawnSync} from 'node:child_process';
 import {createHash} from 'node:crypto';
-import {lstatSync, type Stats, readFileSync} from 'node:fs';
-import {isCode} from '../posix/errno.ts';
+import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {pathText} from '../journal/log.ts';
+import {isCode} from '../posix/errno.ts';
 import {decodeJson} from '../membership/decode.ts';
 import {operate, type AddCommand, type CommandContext} from './context.ts';
 import {fetchStatus} from './status.ts';

@@ -15,11 +15,11 @@ const handlerOf = (node: Node): PeerHandler =>
 test('this node and the others are ready before the next step; one that hangs is waited for 5 s', async t => {
 	const clock = new FakeClock();
 	const ready: number[] = [];
-	// The cast: a whole node has forty parts, this step calls these two.
-	const nodeOf = (n: number, ports: object = {}): Node =>
-		({
-			ports: {...ports, overlay: {makeReady: async () => Promise.resolve(void ready.push(n))}},
-		}) as unknown as Node;
+	const nodeOf = (n: number, ports: object = {}): Node => {
+		const overlay = {makeReady: async () => Promise.resolve(void ready.push(n))};
+		// The cast: a whole node has forty parts, this step uses only these ports.
+		return {ports: {...ports, overlay}} as unknown as Node;
+	};
 	const member = handlerOf(nodeOf(2));
 	const post = async (peer: NodeUuid, {set}: PeerRequest): Promise<unknown> =>
 		peer === uuidOf(2) ? member.announce({set, reason: ''}) : new Promise(() => undefined);
