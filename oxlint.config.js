@@ -178,13 +178,7 @@ export default {
 			'The codec turns bytes into values and back, and needs nothing for it.',
 		),
 		{
-			// The programs, and the flags --help and --version.
-			files: [
-				'src/daemon/daemon.ts',
-				'src/commands/hfs-config.ts',
-				'src/settings/config.ts',
-				'{test,native-tests,bench}/**',
-			],
+			files: ['src/daemon/daemon.ts', 'src/commands/hfs-config.ts', '{test,native-tests,bench}/**'],
 			rules: {'no-restricted-properties': 'off'},
 		},
 	],

@@ -97,7 +97,7 @@ modules_current() {
 	node -e '
 		const [wanted, there] = process.argv.slice(1).map(file => JSON.parse(require("node:fs").readFileSync(file)).packages);
 		const same = name => name === "" || wanted[name].optional || wanted[name].version === there[name]?.version;
-		process.exit(Object.keys(wanted).every(same) ? 0 : 1);
+		process.exitCode = Object.keys(wanted).every(same) ? 0 : 1;
 	' "$root/package-lock.json" "$root/node_modules/.package-lock.json" 2>/dev/null
 }
 

@@ -4,6 +4,7 @@ import {CommanderError} from 'commander';
 import {describeError, EXIT, HekafsError, type ExitCode} from '../errors.ts';
 import {errorBody} from '../http/answers.ts';
 import {nameProcess} from '../daemon/process-name.ts';
+import {limitExit} from '../posix/exit.ts';
 import {usageErrorOf} from '../settings/config-values.ts';
 import {buildProgram} from './program.ts';
 import {processTerminal, type Terminal} from './terminal.ts';
@@ -35,6 +36,7 @@ const run = async (args: readonly string[], terminal: Terminal, signal: AbortSig
 };
 
 nameProcess('hfs_config');
+limitExit();
 const interrupted = new AbortController();
 // Not `once`: see until-signal.ts. A second signal ends the program at once.
 for (const signal of ['SIGINT', 'SIGTERM'] as const)

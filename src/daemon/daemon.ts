@@ -5,6 +5,7 @@
 import {spawn} from 'node:child_process';
 import {accessSync, constants, existsSync, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
+import {CommanderError} from 'commander';
 import {LIFT_TIME_LIMITS, timeLimitTexts} from '../doctor/examine-machine.ts';
 import {describeError, EXIT, HekafsError} from '../errors.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
@@ -12,7 +13,7 @@ import {findMount} from '../gluster/mount-point.ts';
 import {readTls} from '../gluster/tls.ts';
 import {HookMemory, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
-import {exitAtOnce} from '../posix/exec.ts';
+import {exitAtOnce, limitExit} from '../posix/exit.ts';
 import {leaveProgramPages, trimMalloc} from '../posix/process-memory.ts';
 import {sendDatagram} from '../posix/sockets.ts';
 import {runThrough} from '../programs/command.ts';
@@ -299,6 +300,7 @@ const main = async (): Promise<number> => {
 	return run(config, settingsText(settings));
 };
 
+limitExit();
 main().then(
 	code => {
 		// Not process.exit: its handlers join threads, and one may hang in a dead mount.
@@ -306,6 +308,8 @@ main().then(
 		setTimeout(() => process.kill(process.pid, 'SIGKILL'), 2000).unref();
 	},
 	(error: unknown) => {
+		// The help or the version was printed.
+		if (error instanceof CommanderError && error.exitCode === 0) return;
 		const text = `hekafsd: ${describeError(error)}\n`;
 		process.stderr.write(text);
 		tellParent({kind: 'failed', text});

@@ -4,7 +4,6 @@ import {bind, checked, cstring, type CString} from './libc.ts';
 const sysFcntl = bind<(fd: number, command: number, argument: number) => number>(
 	'int fcntl(int fd, int command, long argument)',
 );
-const sysExit = bind<(code: number) => number>('void _exit(int code)');
 const sysExecve = bind<
 	(path: CString, argv: ReadonlyArray<string | null>, envp: ReadonlyArray<string | null>) => number
 >('int execve(const void *path, const char **argv, const char **envp)');
@@ -30,6 +29,3 @@ export const execve = (program: string, argv: readonly string[], env: NodeJS.Pro
 			[...Object.entries(env).map(([name, value]) => `${name}=${value ?? ''}`), null],
 		),
 	);
-
-/** Ends this process without any of the clean-up that Node.js does. */
-export const exitAtOnce = (code: number): void => void sysExit(code);

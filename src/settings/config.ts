@@ -195,8 +195,8 @@ interface DaemonSettings {
 }
 
 /**
- * Reads the arguments after the program's name, the environment and the configuration file. With `--help` or `--version` it
- * prints and ends the process.
+ * Reads the arguments after the program's name, the environment and the configuration file.
+ * @throws CommanderError with exit code 0, after it has printed the answer to `--help` or `--version`
  * @throws HekafsError HEKAFS_USAGE naming flag (or file and line, or variable), value and what is allowed
  */
 export const readSettings = (args: readonly string[], environment: NodeJS.ProcessEnv): DaemonSettings => {
@@ -207,8 +207,7 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	try {
 		program.parse(args, {from: 'user'});
 	} catch (error) {
-		if (!(error instanceof CommanderError)) throw error;
-		if (error.exitCode === 0) process.exit(0);
+		if (!(error instanceof CommanderError) || error.exitCode === 0) throw error;
 		throw usageErrorOf(error, 'hekafsd --help');
 	}
 	const settings = applySources(program, given, environment);

@@ -1,9 +1,10 @@
-/** scripts/bundle.sh: whatever is started by a file's name of its own is in dist/bin, where the programs look for it. */
-import {execFileSync} from 'node:child_process';
+/** The programs in dist/bin (scripts/bundle.sh): what lies beside them, how they start and how they end. */
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
+import {execa} from 'execa';
+import {VERSION} from '../../src/version.ts';
 
 // This file runs as dist/test/unit/bundle.test.js.
 const root = fileURLToPath(new URL('../../../', import.meta.url));
@@ -34,14 +35,37 @@ test('no thread takes along what looks for an optional native part', t => {
 	t.deepEqual(loading, []);
 });
 
-test('hekafsd has a pool for all calls that may hang, and passes its size on to no program', t => {
-	const probe = `process.on('exit', () => console.log(require('node:fs').readdirSync('/proc/self/task').length, process.env.UV_THREADPOOL_SIZE));
-		process.argv = [process.execPath, process.argv[1], '--version'];
-		require(process.argv[1]);`;
-	const output = execFileSync(process.execPath, ['-e', probe, join(root, 'dist/bin/hekafsd.js')], {
-		encoding: 'utf8',
+/** Runs a program with one flag, after `probe` has run in its process. */
+const probed = async (probe: string, program: string, flag: string) => {
+	const code = `${probe}; process.execArgv = []; require(process.argv[1]);`;
+	return execa(process.execPath, ['-e', code, join(root, 'dist/bin', program), flag], {
+		reject: false,
+		timeout: 50_000,
+		killSignal: 'SIGKILL',
 	});
-	const [threads, size] = output.trim().split('\n').at(-1)!.split(' ');
-	t.true(Number(threads) > 48, output);
+};
+
+test('hekafsd has a pool for all calls that may hang, and passes its size on to no program', async t => {
+	const probe = `process.on('exit', () => console.error(fs.readdirSync('/proc/self/task').length, process.env.UV_THREADPOOL_SIZE))`;
+	const {stderr} = await probed(probe, 'hekafsd.js', '--version');
+	const [threads, size] = stderr.split(' ');
+	t.true(Number(threads) > 48, stderr);
 	t.is(size, 'undefined');
 });
+
+test('--help and --version of hekafsd print, and end because nothing is left to do', async t => {
+	const probe = `process.once('beforeExit', () => console.error('idle'))`;
+	const help = await probed(probe, 'hekafsd.js', '--help');
+	t.regex(help.stdout, /Usage: hekafsd.*--mountpoint.*Examples:/s);
+	t.like(help, {exitCode: 0, stderr: 'idle'});
+	t.like(await probed(probe, 'hekafsd.js', '--version'), {exitCode: 0, stdout: VERSION, stderr: 'idle'});
+	t.not(VERSION, '0.0.0');
+});
+
+for (const program of ['hekafsd.js', 'hfs-config.js'])
+	test(`${program} ends although its exit takes too long`, async t => {
+		const probe = `process.on('SIGALRM', () => undefined);
+			const sleep = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30_000);
+			process.once('beforeExit', () => process.on('exit', sleep))`;
+		t.like(await probed(probe, program, '--version'), {signal: 'SIGALRM'});
+	});

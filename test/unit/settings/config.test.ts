@@ -1,13 +1,10 @@
 /** The flags of hekafsd: defaults, every flag, and what each wrong value is answered with. */
 import {mkdir, mkdtemp, rm, symlink} from 'node:fs/promises';
-import {execFile} from 'node:child_process';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {promisify} from 'node:util';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {parseDaemonConfig as parse, type DaemonConfig} from '../../../src/settings/config.ts';
-import {VERSION} from '../../../src/version.ts';
 
 /** Without what this machine is configured to. */
 const parseDaemonConfig = (args: readonly string[]): DaemonConfig =>
@@ -169,15 +166,4 @@ test('symlinks in the parents do not hide that one directory lies in another', a
 			]),
 		{code: 'HEKAFS_USAGE', message: /lies inside --state/},
 	);
-});
-
-test('--help and --version print and end well', async t => {
-	const module = new URL('../../../src/settings/config.js', import.meta.url).href;
-	const run = async (flag: string): Promise<string> => {
-		const code = `import {parseDaemonConfig} from ${JSON.stringify(module)}; parseDaemonConfig(['${flag}']); process.exit(9);`;
-		return (await promisify(execFile)(process.execPath, ['--input-type=module', '-e', code])).stdout;
-	};
-	t.regex(await run('--help'), /Usage: hekafsd(.|\n)*--mountpoint(.|\n)*Examples:/);
-	t.is(await run('--version'), `${VERSION}\n`);
-	t.not(VERSION, '0.0.0');
 });
