@@ -42,6 +42,7 @@ export const isClean = ({pending, splitBrain, unreachable}: Heals): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
 export class HealCounter {
+	/** The last count that began after the last disturbance. */
 	#last: Heals | undefined;
 	/** When the count of `#last` began. */
 	#lastBeganAtMs = 0;
@@ -51,6 +52,7 @@ export class HealCounter {
 	#zeros = 0;
 	#nonZeros = 0;
 	#running = false;
+	#disturbances = 0;
 	/** The result that readers see: undefined until it is known. */
 	#settled: Heals | undefined;
 	readonly #mend: Mend;
@@ -59,8 +61,13 @@ export class HealCounter {
 		this.#mend = mend;
 	}
 
-	/** Forgets the count: a server went down or came up, or another set is in use. */
+	/**
+	 * Forgets the counts, and drops the one under way: a server went down or came up, or another set is in use. Readers see pending entries
+	 * until there is a new result.
+	 */
 	disturb(): void {
+		this.#disturbances++;
+		this.#last = undefined;
 		this.#zeros = 0;
 		this.#nonZeros = AGREEING_COUNTS;
 		this.#nextAtMs = 0;
@@ -99,8 +106,9 @@ export class HealCounter {
 	isKnown(sinceMs: number): boolean {
 		const heals = this.#settled;
 		if (heals === undefined) return false;
-		if (heals.pending === 0 || heals.splitBrain > 0 || heals.unreachable > 0) return true;
-		return heals === this.#last && this.#lastBeganAtMs - sinceMs >= PASSING_MS;
+		if (isClean(heals)) return true;
+		if (heals !== this.#last) return false;
+		return heals.splitBrain > 0 || heals.unreachable > 0 || this.#lastBeganAtMs - sinceMs >= PASSING_MS;
 	}
 
 	/** Whether nothing was pending, and nothing has happened since: the next count is only a routine one. */
@@ -116,10 +124,11 @@ export class HealCounter {
 		const startMs = now();
 		if (this.#running || startMs < this.#nextAtMs) return false;
 		this.#running = true;
+		const disturbances = this.#disturbances;
 		try {
 			const counted = await count(set);
 			const heals = isClean(counted) ? {...counted, pending: await this.#mend(set)} : counted;
-			return this.#take(heals, now(), now() - startMs);
+			return disturbances === this.#disturbances && this.#take(heals, now(), now() - startMs);
 		} catch {
 			// "Unknown" is a result, too: it keeps `healthy` away.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;

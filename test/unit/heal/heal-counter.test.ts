@@ -179,3 +179,29 @@ test('while a server is away counts become rare; when it is back they are not', 
 	counter.disturb();
 	t.true((await counts(1_000_000, busy)) > 200);
 });
+
+for (const [what, before] of Object.entries({
+	'a server that is retired now': {...busy, unreachable: 1},
+	'a split brain that is repaired now': {...busy, splitBrain: 1},
+}))
+	test(`a command does not end with the count of ${what}`, async t => {
+		const counter = new HealCounter();
+		counter.disturb();
+		await turn(counter, 0, before);
+		counter.disturb();
+		t.false(counter.isKnown(1000));
+		await turn(counter, 1000, clean);
+		t.false(counter.isKnown(1000));
+		await turn(counter, 2000, clean);
+		t.true(counter.isKnown(1000));
+		t.deepEqual(counter.heals, clean);
+	});
+
+test('a count that began before a disturbance is dropped, and the next one is not put off', async t => {
+	const counter = new HealCounter();
+	const counting = turn(counter, 0, {...clean, unreachable: 1});
+	counter.disturb();
+	t.false(await counting);
+	t.is(counter.heals, undefined);
+	t.true(await turn(counter, 1, busy));
+});
