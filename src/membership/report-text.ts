@@ -43,8 +43,11 @@ export const connectionWord = ({connected, answers}: Member): string =>
 	connected ? (answers === false ? 'connected, as it last knew' : 'connected') : 'disconnected';
 
 /**
- * Text after the number of heals that says which servers they are counted for: the needs of an absent server can be counted only when it is
- * back.
+ * Text after the number of heals while a server is down. Its needs can be counted only when it is back, and until then GlusterFS heals
+ * nothing among the others either (findings/gluster-heals-wait-for-all-bricks.sh).
  */
-export const healsAmong = ({servers}: Pick<StatusReport, 'servers'>): string =>
-	servers.every(({up}) => up) ? '' : ' among the servers that are up';
+export const healsAmong = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
+	if (servers.every(({up}) => up)) return '';
+	const until = heals?.pending === 0 ? '' : ', until all are up or retired';
+	return ` among the servers that are up${until}`;
+};

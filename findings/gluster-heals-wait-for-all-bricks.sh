@@ -1,0 +1,131 @@
+#!/bin/bash
+# Of three bricks, one has missed a write and is back; then another one goes down. The two that are up are a quorum and take writes, and
+# one of them has the new content. Yet the self-heal daemon leaves the old content on the other: it heals a file only when it can lock it on
+# every brick. So the file has one good copy within reach for as long as the third brick is down. Only the debug log says why.
+#
+# Version:  GlusterFS 10.3 (Debian 12).
+# Expected: the two bricks that are up become equal.
+# Seen:     "after three attempts with two bricks: new old", then "with all bricks: new new".
+#
+# Needs root (namespaces, FUSE). Exit status 0: still so.
+set -euo pipefail
+
+if [ "${1-}" != inside ]; then
+	work=$(mktemp -d)
+	trap 'rm -rf "$work"' EXIT
+	trap 'exit 1' HUP INT TERM
+	mkdir "$work"/{packages,root}
+	cd "$work/packages"
+	timeout 120 apt-get -qq -o APT::Sandbox::User=root download libaio1 libtirpc3 \
+		{glusterfs-client,glusterfs-common,libgfrpc0,libgfxdr0,libglusterfs0}=10.3-5
+	for package in *.deb; do dpkg -x "$package" "$work/root"; done
+	cd "$OLDPWD"
+	# All processes and mounts end with these namespaces; the network has loopback only.
+	timeout -s KILL 300 unshare --mount --net --pid --fork --kill-child --mount-proc bash "$0" inside "$work" || exit
+	exit
+fi
+
+cd "$2"
+# GlusterFS looks for its translators below /usr.
+mount -t overlay -o "lowerdir=$PWD/root/usr:/usr" overlay /usr
+LD_LIBRARY_PATH=$(echo "$PWD"/root/lib/*-linux-gnu)
+export LD_LIBRARY_PATH
+mount -t tmpfs tmpfs /run
+ip link set lo up
+mkdir -p brick{1,2,3}/.glusterfs/indices mount /run/gluster
+
+for n in 1 2 3; do
+	cat >brick$n.vol <<END
+volume posix
+    type storage/posix
+    option directory $PWD/brick$n
+    option health-check-interval 0
+end-volume
+volume locks
+    type features/locks
+    subvolumes posix
+end-volume
+volume brick
+    type features/index
+    option index-base $PWD/brick$n/.glusterfs/indices
+    option xattrop-dirty-watchlist trusted.afr.dirty
+    option xattrop-pending-watchlist trusted.afr.client
+    subvolumes locks
+end-volume
+volume server
+    type protocol/server
+    option transport-type tcp
+    option transport.socket.listen-port 2410$n
+    option auth.addr.brick.allow 127.0.0.1
+    subvolumes brick
+end-volume
+END
+	cat <<END
+volume client$n
+    type protocol/client
+    option transport-type tcp
+    option remote-host 127.0.0.1
+    option remote-port 2410$n
+    option remote-subvolume brick
+end-volume
+END
+done >clients.vol
+replicated() { # replicated OPTION…
+	cat clients.vol
+	echo 'volume replicate'
+	echo '    type cluster/replicate'
+	printf '    option %s\n' 'afr-pending-xattr client1,client2,client3' 'quorum-type auto' "$@"
+	echo '    subvolumes client1 client2 client3'
+	echo 'end-volume'
+}
+replicated >client.vol
+replicated 'iam-self-heal-daemon yes' {data,metadata,entry}'-self-heal on' 'self-heal-daemon on' 'heal-timeout 5' >healer.vol
+
+# Until a command succeeds, for a minute at most.
+await() {
+	local end=$((SECONDS + 60))
+	until "$@" 2>/dev/null; do
+		if [ $SECONDS -ge $end ]; then
+			echo "Not as described: not within a minute: $*"
+			exit 1
+		fi
+		sleep 0.02
+	done
+}
+start_brick() { glusterfsd -f "brick$1.vol" -p "$PWD/brick$1.pid" -l "$PWD/brick$1.log"; }
+stop_brick() {
+	kill "$(cat "brick$1.pid")"
+	await is_gone "$(cat "brick$1.pid")"
+}
+is_gone() { ! kill -0 "$1"; }
+# Which servers a mount is connected to: 011 for the last two.
+is_connected() { [ "$(sed -n 's/^child_up.* = //p' "$1/.meta/graphs/active/replicate/private" | tr -d '\n')" = "$2" ]; }
+
+for n in 1 2 3; do start_brick $n; done
+glusterfs -f client.vol -l "$PWD/mount.log" mount
+await is_connected mount 111
+echo old >mount/file
+stop_brick 2
+echo new >mount/file
+start_brick 2
+stop_brick 3
+await is_connected mount 110
+echo 'there is a quorum' >mount/another
+
+glusterfs -f healer.vol -l "$PWD/healer.log" -L DEBUG --process-name glustershd --client-pid=-6
+contents() { cat brick{1,2}/file | paste -s -d ' '; }
+is_healed() { [ "$(contents)" = 'new new' ]; }
+gfid=$(find brick1/.glusterfs -samefile brick1/file -printf %f)
+has_tried() { is_healed || [ "$(grep -c "$gfid.*Skipping" healer.log)" -ge 3 ]; }
+await has_tried
+
+glusterfsd --version | head -n 1
+echo "after three attempts with two bricks: $(contents)"
+if is_healed; then
+	echo 'CHANGED: two bricks heal each other without the third.'
+	exit 1
+fi
+start_brick 3
+await is_healed
+echo "with all bricks: $(contents)"
+echo 'As described: the heal waits for a brick that is neither its only source nor its target.'
