@@ -1,7 +1,18 @@
 /** What a brick blames others for, read from an index and handles laid out as GlusterFS does it (posix-handle.c, observed). */
-import {linkSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
+import {
+	linkSync,
+	mkdirSync,
+	mkdtempSync,
+	readdirSync,
+	rmSync,
+	statSync,
+	symlinkSync,
+	writeFileSync,
+} from 'node:fs';
 import {join} from 'node:path';
 import {countBlame} from '../../src/gluster/blame.ts';
+import {DIRTY, dirtyOf} from '../../src/gluster/cut-changes.ts';
+import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
 import {cstring} from '../../src/posix/libc.ts';
 import {lsetxattr} from '../../src/posix/xattr.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -75,3 +86,35 @@ nativeTest(
 		await t.throwsAsync(count, {message: /ERANGE/}, 'an attribute that can not be read may be blame');
 	},
 );
+
+nativeTest(['root'], 'a saved index comes back once, with changed names and cut-off writes', async t => {
+	using brick = new BrickFiles();
+	const indices = join(brick.root, '.glusterfs/indices');
+	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', gfidOf(2))];
+	for (const directory of [names, join(indices, 'dirty'), join(brick.root, 'directory')])
+		mkdirSync(directory, {recursive: true});
+	for (const empty of [file, join(indices, 'dirty', gfidOf(1)), Buffer.from(`${names}/\xff\n`, 'latin1')])
+		writeFileSync(empty, '');
+	lsetxattr(cstring(file), DIRTY, BLAME);
+	symlinkSync('../../../directory', brick.handle(2));
+	brick.listInIndex(2);
+	await saveIndex(brick.root, 'cfs-b');
+
+	const heal = (): void => {
+		lsetxattr(cstring(file), DIRTY, Buffer.alloc(BLAME.length));
+		for (const entry of [names, join(indices, 'xattrop', gfidOf(2))]) rmSync(entry, {recursive: true});
+	};
+	heal();
+	// The request may come a second time.
+	await saveIndex(brick.root, 'cfs-b');
+	await restoreIndex(brick.root, 'cfs-a');
+	t.notDeepEqual(dirtyOf(file), BLAME, 'not for a set without that server');
+	await restoreIndex(brick.root, 'cfs-b');
+	t.deepEqual(dirtyOf(file), BLAME);
+	t.deepEqual(readdirSync(names, 'latin1'), ['\xff\n']);
+	for (const n of [1, 2]) t.true(statSync(join(indices, 'xattrop', gfidOf(n))).nlink > 1);
+
+	heal();
+	await restoreIndex(brick.root, 'cfs-b');
+	t.notDeepEqual(dirtyOf(file), BLAME);
+});

@@ -19,7 +19,7 @@ import {
 	MACHINERY,
 } from './brick-tree.ts';
 
-const DIRTY = cstring('trusted.afr.dirty');
+export const DIRTY = cstring('trusted.afr.dirty');
 /** Three numbers of 32 bits: for content, attributes and names. */
 const DIRTY_BYTES = 12;
 const NAMES_AT = 8;
@@ -33,8 +33,8 @@ const BETWEEN_SAMPLES_MS = 15;
 
 const isGone = (result: number): boolean => result === -ERRNO.ENODATA || result === -ERRNO.ENOENT;
 
-/** @returns undefined when the file has no such attribute, or no longer exists */
-const valueOf = (path: string | Buffer): Buffer | undefined => {
+/** A file's marks of changes under way. @returns undefined when it has no such attribute, or no longer exists */
+export const dirtyOf = (path: string | Buffer): Buffer | undefined => {
 	const value = Buffer.alloc(DIRTY_BYTES);
 	const size = lgetxattr(cstring(path), DIRTY, value);
 	if (size < 0 && !isGone(size)) throw systemError(errnoName(size), `getxattr of ${String(path)}`);
@@ -45,14 +45,14 @@ const valueOf = (path: string | Buffer): Buffer | undefined => {
  * How many changes of names are marked as under way in a directory. The number is below zero after a client was taken for dead and ended
  * its change after all.
  */
-const marksOn = (path: string | Buffer): number => valueOf(path)?.readInt32BE(NAMES_AT) ?? 0;
+const marksOn = (path: string | Buffer): number => dirtyOf(path)?.readInt32BE(NAMES_AT) ?? 0;
 
 /**
  * Subtracts marks. If GlusterFS counts at the same moment, one of the two changes is lost: the number is off by one, and is corrected at a
  * later look.
  */
 const takeAway = (path: string | Buffer, marks: number): void => {
-	const value = valueOf(path);
+	const value = dirtyOf(path);
 	if (value === undefined) return;
 	value.writeInt32BE((value.readInt32BE(NAMES_AT) - marks) | 0, NAMES_AT);
 	const result = lsetxattr(cstring(path), DIRTY, value);

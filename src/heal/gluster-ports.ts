@@ -22,6 +22,7 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {ChangeMarks, mendHalfMade} from '../gluster/cut-changes.ts';
+import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
 import {runningWith} from '../gluster/daemon.ts';
 import {readOrNothing} from '../posix/process-status.ts';
@@ -233,6 +234,7 @@ export class GlusterPorts implements Mounts, Bricks {
 				await oncePerBoot(path.join(this.#o.runDirectory, 'looked-through'), async () =>
 					this.marks.noteRecent(directory),
 				);
+				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
 				await this.marks.takeAll(directory);
 				await makeSynchronous(directory);
 				// The brick may work even while the disk is still full; heals that don't end cause another attempt.
@@ -271,7 +273,12 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	async forget(directory: string, joining: NodeUuid): Promise<void> {
+		await dropSavedIndex(directory, clientName(joining));
 		await forgetBlame(directory, clientName(joining));
+	}
+
+	async saveIndex(directory: string, leaving: NodeUuid): Promise<void> {
+		await saveIndex(directory, clientName(leaving));
 	}
 
 	async markNew(set: ServerSet, joining: NodeUuid): Promise<void> {

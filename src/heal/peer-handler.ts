@@ -106,7 +106,7 @@ export class PeerHandler {
 				});
 			case 'start':
 			case 'heal':
-				return this.#serve(change, question.kind);
+				return this.#serve(change, question);
 			case 'marked':
 				return this.#marked(change);
 			case 'blames':
@@ -136,11 +136,11 @@ export class PeerHandler {
 	}
 
 	/** This node must have recorded the change before. */
-	async #serve(change: SetChange, what: 'start' | 'heal'): Promise<Answer> {
+	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<Answer> {
 		const node = this.#node;
 		const {bricks} = node.ports;
 		await startChanged(node, change.to);
-		if (what === 'heal') await startHealingFenced(node, change);
+		if (question.kind === 'heal') await startHealingFenced(node, change, question.isDead);
 		else await node.withBrick(async () => bricks.stopSelfHeal());
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}

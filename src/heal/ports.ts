@@ -84,9 +84,8 @@ export interface Bricks {
 	 */
 	setAside(directory: string): Promise<string | undefined>;
 	/**
-	 * Starts healing between the servers of `set`.
-	 * @param under the set whose name the bricks export, if not `set`. Before a new set is decided, the daemon must still know the leaving
-	 * server, or it would drop the blame for it
+	 * Starts healing between the servers of `set`. The daemon heals only while all of them are up, and drops the pending heals of others.
+	 * @param under the set whose name the bricks export, if not `set`
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
 	stopSelfHeal(): Promise<void>;
@@ -94,6 +93,8 @@ export interface Bricks {
 	selfHealing(): Promise<boolean>;
 	/** Removes from the stopped brick in this directory all blame for `joining`, whose next brick is a new one. */
 	forget(directory: string, joining: NodeUuid): Promise<void>;
+	/** Saves the pending heals of the brick in this directory. `start` restores them for a set that has `leaving`. */
+	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
 	/** Marks the brick of `joining` as new on the bricks of the set. */
 	markNew(set: ServerSet, joining: NodeUuid): Promise<void>;
 	/** Whether this node can connect to the brick of another server. */
@@ -201,8 +202,8 @@ export type Question =
 	| Ask
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
 	| {readonly kind: 'start'}
-	/** Heal the servers that stay, under the name of the new set, before the new brick is marked. */
-	| {readonly kind: 'heal'}
+	/** Heal the servers of the old set under the name of the new one. `isDead`: all but the leaving server, which is dead. */
+	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined}
 	/** Confirm that the brick bears the mark of the joining server; an error if it doesn't. */
 	| {readonly kind: 'marked'}
 	| BlameQuestion;

@@ -74,14 +74,16 @@ export const startSelfHeal = async (node: Node, set: ServerSet): Promise<void> =
 /**
  * Starts a self-heal daemon for the servers of the old set, behind the fence. The change may be undone before the brick's turn has come:
  * such a daemon would replace that of the set in use, and reach no brick.
+ * @param isDead whether the change retires a dead server. A daemon that knew it would heal nothing (ADR-0085)
  */
 export const startHealingFenced = async (
 	node: Node,
 	{from, to}: Pick<SetChange, 'from' | 'to'>,
+	isDead = false,
 ): Promise<void> =>
 	node.withBrick(async () => {
 		if (!exportsNow(node, to)) throw noBrick();
-		await node.ports.bricks.startSelfHeal(from, to);
+		await node.ports.bricks.startSelfHeal(isDead ? to : from, to);
 	});
 
 /** Starts the brick and the self-heal daemon of the set. */
@@ -105,7 +107,7 @@ export const fence = async (node: Node): Promise<void> => node.withBrick(async (
 /**
  * Takes part in a change: records it and stops the brick. For a join, the stopped brick then drops its blame for the joining server, in the
  * same turn: the loop may start the brick in the next one. That is left out if the request comes a second time, and the new brick was marked
- * in between.
+ * in between. Before another server is retired, the brick saves its pending heals.
  */
 export const prepare = async (node: Node, change: SetChange): Promise<Answer> => {
 	const recorded = node.state?.pending?.change.to;
@@ -116,7 +118,8 @@ export const prepare = async (node: Node, change: SetChange): Promise<Answer> =>
 		await stopOther(node);
 		const {bricks} = node.ports;
 		const directory = node.state?.brick?.directory;
-		if (change.kind !== 'join' || directory === undefined) return;
+		if (directory === undefined || change.subject === node.self) return;
+		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
 		if (await bricks.running(change.to, directory)) return;
 		// Old blame can look like the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;

@@ -330,13 +330,17 @@ const blamesAmong = async (context: ChangeContext, servers: readonly NodeUuid[])
 	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
 };
 
-const startHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
+const startHealing = async (
+	context: ChangeContext,
+	servers: readonly NodeUuid[],
+	isDead: boolean,
+): Promise<void> => {
 	const {node} = context;
 	await Promise.all(
 		servers.map(async server =>
 			server === node.self
-				? startHealingFenced(node, changeOf(context))
-				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal'}, secretOf(context)),
+				? startHealingFenced(node, changeOf(context), isDead)
+				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}, secretOf(context)),
 		),
 	);
 };
@@ -364,6 +368,7 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {node} = context;
 	const {now} = node.ports;
 	if (step.servers.length < 2) return;
+	const isDead = step.servers.length < changeOf(context).from.servers.length;
 	const deadline = now() + HEALED_LIMIT_MS;
 	let healing = false;
 	for (;;) {
@@ -378,14 +383,16 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 		}
 		if (blames !== undefined) {
 			context.progress(`waiting for ${blames} heals`);
-			if (!healing) await startHealing(context, step.servers);
+			if (!healing) await startHealing(context, step.servers, isDead);
 			healing = true;
 		}
 		if (now() > deadline && blames === undefined) throw unknown;
 		if (now() > deadline)
 			// Not tried again at once: writers have waited for it.
 			throw new HekafsError('HEKAFS_REFUSED', `${blames} heals are pending`, {
-				remedy: 'Servers heal each other by themselves: wait until `hfs_config status` says healthy.',
+				remedy: isDead
+					? 'Run the command again: it goes on where it stopped. While a server is down, nothing else heals the others.'
+					: 'Servers heal each other by themselves: wait until `hfs_config status` says healthy.',
 			});
 		await sleep(node.ports, HEALED_POLL_MS);
 	}

@@ -77,7 +77,8 @@ const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 
 const wordSchema = z.enum(['go', 'abort']);
 const questionSchema: z.ZodType<Question> = z.discriminatedUnion('kind', [
-	z.object({kind: z.enum(['prepare', 'abandon', 'start', 'heal', 'marked'])}),
+	z.object({kind: z.enum(['prepare', 'abandon', 'start', 'marked'])}),
+	z.object({kind: z.literal('heal'), isDead: z.boolean().optional()}),
 	z.object({kind: z.literal('blames'), among: z.array(nodeUuidSchema).max(MAX_SERVERS)}),
 	z.object({kind: z.literal('promise'), ballot: counterSchema}),
 	z.object({kind: z.literal('accept'), ballot: counterSchema, word: wordSchema}),

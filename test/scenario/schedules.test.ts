@@ -17,8 +17,8 @@ const PLANTED_LIMIT = 30_000;
 /** Bugs on a path that few schedules take are looked for near where they were found. */
 const RARE: Readonly<Record<string, number>> = {
 	wordIsNextEpoch: 36_000,
-	wordKeepsMarkers: 16_000,
-	wordUnheard: 134_000,
+	wordKeepsMarkers: 39_000,
+	wordUnheard: 42_000,
 	servesUnasked: 20_000,
 };
 
@@ -46,6 +46,7 @@ const PLANTED: Readonly<Record<string, QuickDefects>> = {
 	'no majority of the new set': {recordWithoutQuorum: true},
 	'a stale brick is reused': {reusesBricks: true},
 	'nobody looks at the heals behind the fence': {noHealedCheck: true},
+	'pending heals are not saved before a dead server is retired': {indexNotSaved: true},
 	'one server of the old set decides': {oneDecides: true},
 	'a server goes back to the old set by itself': {goesBackAlone: true},
 	'who joins stands first': {joinerFirst: true},

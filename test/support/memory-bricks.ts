@@ -15,6 +15,8 @@ export class BrickDisk {
 	readonly entries = new Map<string, Entry>();
 	/** Who missed what, as this brick knows it: `trusted.afr.cfs-<uuid>` with its index. */
 	readonly blame = new Map<NodeUuid, Set<string>>();
+	/** By leaving server: `blame` as src/gluster/saved-index.ts keeps it. */
+	readonly saved = new Map<NodeUuid, readonly string[]>();
 
 	blames(server: NodeUuid, path: string): boolean {
 		return this.blame.get(server)?.has(path) ?? false;
@@ -208,7 +210,7 @@ export const countBlame = (
 export const blamesOf = (disk: BrickDisk, among: readonly NodeUuid[]): number =>
 	new Set(among.flatMap(server => [...(disk.blame.get(server) ?? [])])).size;
 
-/** One pass of a self-heal daemon: what the brick of its machine blames others for is copied to them. */
+/** One pass of a self-heal daemon: what the brick of its machine blames others for is copied to them, if all are up. */
 export const healPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, limit: number): number => {
 	const live = client.live();
 	let healed = 0;
@@ -218,7 +220,7 @@ export const healPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, 
 			continue;
 		}
 		const sink = live.find(l => l.uuid === uuid);
-		if (sink === undefined || live.length < 2) continue;
+		if (sink === undefined || live.length < set.servers.length) continue;
 		for (const path of [...paths]) {
 			if (healed >= limit) return healed;
 			const source = client.sources(path, live)[0];

@@ -113,7 +113,7 @@ export class QuickChecks {
 			// AFR does not heal a brick that is alone.
 			const isHealed =
 				bricks.length === 1 || bricks.every(({blame, dirty}) => blame[path] === 0 && (dirty & mask) === 0);
-			const isSame = bricks.every(brick => brick.data[path] === value) || (world.uneven & mask) !== 0;
+			const isSame = bricks.every(brick => brick.data[path] === value);
 			if (!isHealed || !isSame)
 				return `bricks differ in ${path}: ${bricks.map(b => `${b.data[path]}/${b.blame[path]}/${b.dirty}`).join(' ')}`;
 			const allowed = this.#allowed[path];

@@ -12,6 +12,8 @@ export interface QuickDefects {
 	readonly reusesBricks?: boolean;
 	/** Nobody looks at the heals behind the fence. */
 	readonly noHealedCheck?: boolean;
+	/** What a dead server lacks is forgotten when its retirement is undone. */
+	readonly indexNotSaved?: boolean;
 	/** One server of the old set may decide. */
 	readonly oneDecides?: boolean;
 	/** A server that has lost sight of who acts goes back to the old set by itself. */

@@ -22,10 +22,25 @@ export class Brick {
 	/** Bits of paths: a write that was cut off may or may not have reached them. */
 	dirty = 0;
 	lock: Mount | undefined;
+	/** By the bit of a leaving server: what src/gluster/saved-index.ts keeps. */
+	readonly saved = new Map<number, Pick<Brick, 'blame' | 'dirty'>>();
 
 	constructor(paths: number) {
 		this.data = new Array<number>(paths).fill(ABSENT);
 		this.blame = new Array<number>(paths).fill(0);
+	}
+
+	save(leaving: number): void {
+		if (!this.saved.has(leaving)) this.saved.set(leaving, {blame: [...this.blame], dirty: this.dirty});
+	}
+
+	restore(servers: number): void {
+		for (const [bit, {blame, dirty}] of this.saved) {
+			if ((servers & bit) === 0) continue;
+			for (const [path, blamed] of blame.entries()) this.blame[path]! |= blamed & bit;
+			this.dirty |= dirty;
+			this.saved.delete(bit);
+		}
 	}
 }
 

@@ -60,7 +60,10 @@ export const answer = (
 		if (exported === undefined || !sameSet(exported, change.to)) return undefined;
 		startBrick(world, node);
 		if (question.kind !== 'marked')
-			node.selfHeal = question.kind === 'heal' ? {servers: change.from, under: change.to} : undefined;
+			node.selfHeal =
+				question.kind === 'heal'
+					? {servers: question.isDead === true ? change.to : change.from, under: change.to}
+					: undefined;
 		return {kind: 'yes', accepted: null};
 	}
 	if (node.state === undefined) return {kind: 'behind'};
@@ -71,6 +74,12 @@ export const answer = (
 		node.state = {...node.state, ...voter};
 	world.point(node);
 	if (said.kind === 'yes') fence(world, node);
+	if (said.kind === 'yes' && question.kind === 'prepare' && change.subject !== node.uuid) {
+		const brick = node.bricks.get(node.state.brick?.directory ?? '');
+		const {bit} = world.nodeOf(change.subject);
+		if (change.kind === 'join') brick?.saved.delete(bit);
+		else if (world.defects.indexNotSaved !== true) brick?.save(bit);
+	}
 	if (question.kind === 'abandon') {
 		node.switching = false;
 		const isNewest = node.asked && (node.heard?.epoch ?? 0) <= node.state.set.epoch;
@@ -234,7 +243,13 @@ function* healed(context: QuickContext, servers: readonly NodeUuid[]): Run {
 	// Marks of writes under way are nobody's blame.
 	const isClean = (): boolean => world.pending(mount, among, false) === 0;
 	if (isClean()) return;
-	yield* ask(world, node, change, {kind: 'heal'}, servers);
+	yield* ask(
+		world,
+		node,
+		change,
+		{kind: 'heal', isDead: servers.length < change.from.servers.length},
+		servers,
+	);
 	yield {until: isClean};
 	if (!isClean()) throw new Failed('heals are pending');
 	const stopped = yield* ask(world, node, change, {kind: 'start'}, servers);

@@ -54,11 +54,6 @@ export class QuickWorld {
 	/** Every set that was planned, so that a record can be a number: 0 is none. */
 	readonly sets: (ServerSet | undefined)[] = [undefined];
 	recordedEpoch = 0;
-	/**
-	 * Paths in which bricks may stay different although nobody is blamed: a client died in the middle of a write, and AFR
-	 * healed what that left while a server was away. What they hold was not acknowledged; the next write makes them equal.
-	 */
-	uneven = 0;
 	/** Called when a set is recorded on the operator's word: what only the one given up had is given up, too. */
 	givenUp: (remaining: number) => void = () => undefined;
 	/** What was judged, by what it depends on. */
@@ -153,6 +148,7 @@ export class QuickWorld {
 
 	serve(node: QuickNode, served: NonNullable<QuickNode['served']>): void {
 		this.stopBrick(node);
+		served.brick.restore(this.bitsOf(served.set.servers.map(({uuid}) => uuid)));
 		node.served = served;
 	}
 
@@ -234,7 +230,6 @@ export class QuickWorld {
 			if (torn) brick.dirty |= 1 << path;
 			if (!torn || this.random.chance(0.5)) brick.data[path] = value;
 		}
-		if (!torn) this.uneven &= ~(1 << path);
 		return !torn;
 	}
 
@@ -277,10 +272,8 @@ export class QuickWorld {
 		const live = this.live(mount);
 		const bricks = this.nodes.filter(({bit}) => (live & bit) !== 0).map(one => one.served!.brick);
 		const isDirty = bricks.some(({dirty}) => (dirty & mask) !== 0);
-		// AFR heals with two at least.
-		if (bricks.length < 2 || (served.brick.blame[path] === 0 && !isDirty)) return;
-		// Observed: what nobody is blamed for is healed among all servers of the set, or not at all.
-		if (isDirty && live !== known && bricks.every(({blame}) => (blame[path]! & live) === 0)) return;
+		// AFR heals with two at least, and with all that it knows (findings/gluster-heals-wait-for-all-bricks.sh).
+		if (bricks.length < 2 || live !== known || (served.brick.blame[path] === 0 && !isDirty)) return;
 		const sources = this.sources(live, path);
 		if (sources === 0) return;
 		let best: number | undefined;
@@ -289,7 +282,6 @@ export class QuickWorld {
 			if (best === undefined || sizeOf(value) > sizeOf(best)) best = value;
 		}
 		this.note(() => `${node.index}: heals ${path} to ${best} on ${live.toString(2)}`);
-		if (isDirty && live !== known) this.uneven |= mask;
 		for (const brick of bricks) {
 			brick.data[path] = best!;
 			brick.blame[path]! &= ~live;

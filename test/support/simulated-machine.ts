@@ -124,7 +124,16 @@ export class Machine {
 			stopSelfHeal: async () => carry('stop self-heal', () => void (this.selfHeal = undefined)),
 			selfHealing: async () => Promise.resolve(this.selfHeal !== undefined),
 			forget: async (directory, joining) =>
-				carry('forget', () => void this.directories.get(directory)!.blame.delete(joining)),
+				carry('forget', () => {
+					const {blame, saved} = this.directories.get(directory)!;
+					saved.delete(joining);
+					blame.delete(joining);
+				}),
+			saveIndex: async (directory, leaving) =>
+				carry('save index', () => {
+					const {blame, saved} = this.directories.get(directory)!;
+					if (!saved.has(leaving)) saved.set(leaving, [...(blame.get(leaving) ?? [])]);
+				}),
 			markNew: async (set, joining) =>
 				carry('mark', () => {
 					const mark = (): void => markNew(client(set, this.uuid), set, joining);
@@ -165,6 +174,10 @@ export class Machine {
 		if (disk === undefined) throw new Error(`there is no brick directory ${directory}`);
 		const name = this.#world.nameOf(set);
 		if (this.brick?.name === name && this.brick.directory === directory) return;
+		for (const {uuid} of set.servers) {
+			for (const path of disk.saved.get(uuid) ?? []) disk.addBlame(uuid, path);
+			disk.saved.delete(uuid);
+		}
 		this.brick = {name, directory, disk, startedAtMs: this.#world.now(), locks: new Map()};
 		this.#world.changed();
 	}
