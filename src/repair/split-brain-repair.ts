@@ -233,7 +233,9 @@ export class SplitBrainRepair {
 		const {node, shown} = this.#o;
 		const lines: string[] = [];
 		for (const path of paths.slice(0, DESCRIBED_MAX))
-			lines.push(`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set)}`);
+			lines.push(
+				`heal: still pending: ${shown(path)}: ${describeCopies(await bricks.copies(path), set, bricks.servers)}`,
+			);
 		if (lines.join('\n') !== this.#described) for (const line of lines) node.ports.log(line);
 		this.#described = lines.join('\n');
 	}

@@ -278,10 +278,15 @@ export const namesIn =
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
 
-/** What each server has under a name, and whom it blames for what; for the log. */
-export const describeCopies = (copies: readonly ServerCopy[], set: ServerSet): string =>
+/** What each server has under a name, and whom it blames for what; for the log. @param asked the servers that could be reached */
+export const describeCopies = (
+	copies: readonly ServerCopy[],
+	set: ServerSet,
+	asked: readonly NodeUuid[],
+): string =>
 	set.servers
 		.map(({uuid, address}) => {
+			if (!asked.includes(uuid)) return `${address} is down`;
 			const copy = copies.find(({server}) => server === uuid);
 			if (copy === undefined) return `${address} lacks it`;
 			const blames = [...copy.blames].flatMap(([blamed, blame]) => {

@@ -6,6 +6,7 @@ import {
 	type Choice,
 	type Conflict,
 	conflictsAmong,
+	describeCopies,
 	describeResolution,
 	namesIn,
 	parseBlame,
@@ -197,4 +198,8 @@ test('of a file that loses its name each copy that differs is kept: one of them 
 		found?.losers.map(({content}) => content),
 		['old', 'new'],
 	);
+});
+
+test('a server that could not be asked is not said to lack a file', t => {
+	t.regex(describeCopies([copy(1, [], {})], set, [uuidOf(1), uuidOf(2)]), /; h2 lacks it; h3 is down$/);
 });
