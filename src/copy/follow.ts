@@ -190,6 +190,7 @@ const LOOKS_MAX = 3;
 const TIME_WRITTEN_EVERY_MS = 600_000;
 /** How many files without a name are remembered. A further one causes a look at the whole tree when it is written to. */
 const NAMELESS_MAX = 4096;
+const NAMES_BETWEEN_FREES = 500;
 
 type Done = 'full' | 'partly' | 'unread' | 'unknown place';
 
@@ -378,6 +379,7 @@ export class Follow {
 			limitBytes: this.#data.limitBytes,
 			append: bytes => this.#write(() => this.#store.append(bytes)),
 			live,
+			spill: tree => this.#write(() => this.#store.spill(tree)),
 		});
 		try {
 			return use(scan);
@@ -410,8 +412,10 @@ export class Follow {
 	/** Repeats the look while something changes, so that the copy is as of one moment. */
 	#lookAtAll(): 'full' | 'unknown place' {
 		const from = this.#ring.head;
+		let names = 0;
 		const live = (): boolean => {
 			this.#takeOverMeanwhile();
+			if (++names % NAMES_BETWEEN_FREES === 0) freeBuffers();
 			return this.#live();
 		};
 		const compared = (this.#compared = this.#base);

@@ -1,6 +1,7 @@
 /** Frees the buffers that a thread no longer uses, sooner than V8 would. */
 import {getHeapStatistics, setFlagsFromString} from 'node:v8';
 import {runInNewContext} from 'node:vm';
+import {trimMalloc} from '../posix/process-memory.ts';
 
 /**
  * V8 waits until a thread has 64 MiB more in buffers. With 20,000 files the follower leaves some 3 MiB behind for each change, and the daemon
@@ -25,5 +26,6 @@ export const freeBuffers = (): void => {
 	leastBytes = Math.min(leastBytes, bytes);
 	if (bytes - leastBytes < BUFFERS_MAX_BYTES) return;
 	(collect ??= collector())();
+	trimMalloc();
 	leastBytes = getHeapStatistics().external_memory;
 };

@@ -5,8 +5,9 @@ import {ERRNO, errnoName} from '../posix/errno.ts';
 import {close, O, openat, pread} from '../posix/files.ts';
 import {AT, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {type MountedRoot, openMountedRoot} from '../posix/mount.ts';
-import {statx, STATX_SIZE} from '../posix/statx.ts';
+import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {readUserXattrs} from '../posix/xattr.ts';
+import {type CopyIndex} from './copy-index.ts';
 import {
 	type Content,
 	type CopyNode,
@@ -41,14 +42,31 @@ interface ScanOptions {
 	readonly append: (bytes: Buffer) => number;
 	/** Whether to go on. */
 	readonly live: () => boolean;
+	/** Writes a tree as an index that no reader sees. Without it, all files that a look finds changed stay unpacked. */
+	readonly spill?: (tree: CopyTree) => CopyIndex;
+}
+
+/** A look spills when it has unpacked this many more files. Each takes some 500 bytes, and each spill writes all files found so far. */
+export const UNPACKED_MAX = 5000;
+/** The root of a spilled tree. No file has this inode number. */
+const NO_FILE = 0n;
+
+/** What a look at the whole tree has found so far. */
+interface FoundFiles {
+	/** The files that differ from the previous index, or that `spilled` lacks. */
+	readonly nodes: Map<bigint, CopyNode>;
+	/** 1 at the number of each file that is as in the previous index. */
+	readonly same: Uint8Array;
+	/** The directories that are being read, from the root down. */
+	readonly open: bigint[];
+	spilled?: CopyIndex;
 }
 
 const LIST_BYTES = 65536;
 
 /** Lists a directory that is open. @returns names, as bytes in latin1, without `.` and `..`; or the negative error number */
-const namesOf = (fd: number): string[] | number => {
+const namesOf = (fd: number, buffer: Buffer): string[] | number => {
 	const names: string[] = [];
-	const buffer = Buffer.alloc(LIST_BYTES);
 	for (;;) {
 		const size = getdents64(fd, buffer);
 		if (size < 0) return size;
@@ -81,8 +99,8 @@ export class Scan {
 	readonly #chunk = Buffer.alloc(CHUNK);
 	readonly #list = Buffer.alloc(LIST_BYTES);
 	#before: CopyTree | undefined;
-	/** Of a look at the whole tree: what it has found different from the index, and 1 at the number of each file that it has found the same. */
-	#found: {readonly nodes: ReadonlyMap<bigint, CopyNode>; readonly same: Uint8Array} | undefined;
+	#found: FoundFiles | undefined;
+	readonly #spilled = new Set<CopyIndex>();
 	/** The differences that this look has found. */
 	changes = 0;
 	/** Names that could not be read; the copy has their previous state. */
@@ -98,7 +116,9 @@ export class Scan {
 		if (this.#root < 0) throw new ScanEnd('lost', `${options.root.path}: ${errnoName(this.#root)}`);
 	}
 
+	/** The trees of `all` can't be used after this. */
 	close(): void {
+		for (const index of this.#spilled) index.close();
 		close(this.#root);
 	}
 
@@ -112,7 +132,7 @@ export class Scan {
 		this.unreadable = 0;
 		this.#bytes = 0;
 		const nodes = new Map<bigint, CopyNode>();
-		this.#found = {nodes, same: new Uint8Array(before?.base?.files ?? 0)};
+		this.#found = {nodes, same: new Uint8Array(before?.base?.files ?? 0), open: []};
 		// A descriptor of its own: reading a directory moves the position.
 		const fd = this.#open([], O.RDONLY);
 		if (fd < 0) throw new ScanEnd('lost', errnoName(fd));
@@ -123,13 +143,36 @@ export class Scan {
 			close(fd);
 		}
 		if (typeof root === 'number') throw new ScanEnd('lost', `the root directory: ${errnoName(root)}`);
-		return {root, base: before?.base, nodes};
+		return {root, base: this.#found.spilled ?? before?.base, nodes};
 	}
 
 	/** Whether the look at the whole tree has come to that file. */
 	hasFound(ino: bigint): boolean {
+		if (this.#found === undefined) return false;
+		const {nodes, same, spilled} = this.#found;
+		if (nodes.has(ino)) return true;
+		if (spilled !== undefined) return spilled.find(ino) !== undefined;
 		const number = this.#numberOf(ino);
-		return this.#found?.nodes.has(ino) === true || (number !== undefined && this.#found?.same[number] === 1);
+		return number !== undefined && same[number] === 1;
+	}
+
+	/** Moves the files found so far from memory into an index, so that a first look takes no memory for each file. */
+	#spillIfLarge(): void {
+		const [found, before] = [this.#found, this.#before];
+		if (found === undefined || this.#o.spill === undefined) return;
+		const {nodes, spilled} = found;
+		if (nodes.size < UNPACKED_MAX + found.open.length + (before?.nodes.size ?? 0)) return;
+		const open = found.open.map(ino => [ino, nodes.get(ino)!] as const);
+		// An index holds what its root leads to, and a directory gets its name in its parent only when it is read to its end.
+		const statxOfNone = Buffer.from(open[0]![1].statx);
+		statxOfNone.writeBigUInt64LE(NO_FILE, STATX.ino);
+		const children = new Map(found.open.map(ino => [String(ino), ino]));
+		nodes.set(NO_FILE, {...open[0]![1], statx: statxOfNone, children});
+		found.spilled = this.#o.spill({root: NO_FILE, base: spilled ?? before?.base, nodes});
+		this.#spilled.add(found.spilled);
+		if (spilled !== undefined && this.#spilled.delete(spilled)) spilled.close();
+		nodes.clear();
+		for (const [ino, directory] of open) nodes.set(ino, directory);
 	}
 
 	#numberOf(ino: bigint): number | undefined {
@@ -142,9 +185,9 @@ export class Scan {
 		return this.#before && nodeIn(this.#before, ino);
 	}
 
-	/** Takes a file over as it was. What the index has stays packed in it. */
+	/** Takes a file over as it was. What the index has stays packed in it, unless a spilled index has taken its place. */
 	#keep(ino: bigint, nodes: Map<bigint, CopyNode>): void {
-		const unpacked = this.#before?.nodes.get(ino);
+		const unpacked = this.#found?.spilled === undefined ? this.#before?.nodes.get(ino) : this.#known(ino);
 		if (unpacked !== undefined) nodes.set(ino, unpacked);
 		else if (nodes === this.#found?.nodes) {
 			nodes.delete(ino);
@@ -226,7 +269,7 @@ export class Scan {
 	#directory(fd: number, nodes: Map<bigint, CopyNode>, isRoot: boolean): bigint | number {
 		const result = this.#stat(fd, EMPTY_PATH, AT.EMPTY_PATH);
 		if (result < 0) return result;
-		const names = namesOf(fd);
+		const names = namesOf(fd, this.#list);
 		if (typeof names === 'number') return names;
 		const kept = keepAttributes(this.#statx);
 		const ino = inoOf(kept);
@@ -235,11 +278,14 @@ export class Scan {
 		const children = new Map<string, bigint>();
 		// Before its children, so that a ring of directories, caused by a move meanwhile, ends.
 		nodes.set(ino, {statx: kept, content: undefined, target: undefined, xattrs: [], children});
+		this.#found?.open.push(ino);
 		for (const name of names) {
 			if (isRoot && name === HIDDEN) continue;
 			const child = this.#name(fd, name, nodes);
 			if (child !== undefined) children.set(name, child);
+			this.#spillIfLarge();
 		}
+		this.#found?.open.pop();
 		if (same && this.#found !== undefined && sameNames(before.children, children)) {
 			this.#keep(ino, nodes);
 			return ino;

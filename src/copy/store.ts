@@ -143,6 +143,17 @@ export class CopyStore {
 		return index;
 	}
 
+	/** Writes the tree as an index without a name, which is gone when it is closed. */
+	spill(tree: CopyTree): CopyIndex {
+		const temporary = join(this.#directory, 'index.new');
+		const facts = {checkedMs: 0, updatedMs: 0, quiet: false, filesystem: '', pack: 0, packBytes: 0};
+		try {
+			return writeIndex(temporary, new Reachable(tree), facts);
+		} finally {
+			fs.rmSync(temporary, {force: true});
+		}
+	}
+
 	/** Syncs the newest copy to the disk. */
 	makeDurable(): void {
 		if (this.#durable === this.serial) return;

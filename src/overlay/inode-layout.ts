@@ -68,9 +68,14 @@ export interface InodeBuffers {
 	readonly names: SharedArrayBuffer;
 }
 
-/** @param capacity most nodes at a time, a power of two; one takes 68 bytes once it is used */
+/** Of a full table. Unlike the nodes, all buckets take memory as soon as a few thousand files are known. */
+export const NODES_PER_BUCKET = 8;
+/** A node's words, and its share of the hash table behind the nodes. */
+export const WORDS_WITH_BUCKET = WORDS + 1 / NODES_PER_BUCKET;
+
+/** @param capacity most nodes at a time, a power of two; one takes 64 bytes once it is used */
 export const createInodeCells = (capacity: number): SharedArrayBuffer => {
-	const buffer = new SharedArrayBuffer(capacity * (WORDS + 1) * Int32Array.BYTES_PER_ELEMENT);
+	const buffer = new SharedArrayBuffer(capacity * WORDS_WITH_BUCKET * Int32Array.BYTES_PER_ELEMENT);
 	const cells = new Int32Array(buffer);
 	cells[UNTOUCHED] = FIRST_NODE;
 	cells[ROOT_NODE * WORDS + FLAGS] = FLAG_USED;

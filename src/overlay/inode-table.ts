@@ -17,6 +17,7 @@ import {
 	NAME,
 	NAME_LENGTH,
 	NEXT,
+	NODES_PER_BUCKET,
 	PARENT,
 	REUSE,
 	ROOT_NODE,
@@ -25,6 +26,7 @@ import {
 	UNTOUCHED,
 	USED,
 	WORDS,
+	WORDS_WITH_BUCKET,
 	addLookups,
 	type InodeBuffers,
 	type Dentry,
@@ -61,7 +63,7 @@ export class InodeTable {
 		this.#cells = new Int32Array(buffers.nodes);
 		this.#names = new Slab(buffers.names);
 		this.#lock = new SharedLock(this.#cells, LOCK);
-		this.#capacity = this.#cells.length / (WORDS + 1);
+		this.#capacity = this.#cells.length / WORDS_WITH_BUCKET;
 	}
 
 	/** Nodes that the kernel knows, or whose children it knows, without the root. */
@@ -327,7 +329,7 @@ export class InodeTable {
 
 	#bucket(inoLow: number, inoHigh: number): number {
 		const mixed = Math.imul(inoLow ^ Math.imul(inoHigh, 0x85ebca6b), 0x9e3779b1);
-		return this.#capacity * WORDS + ((mixed >>> 7) & (this.#capacity - 1));
+		return this.#capacity * WORDS + ((mixed >>> 7) & (this.#capacity / NODES_PER_BUCKET - 1));
 	}
 
 	/** Each file has one node (hard links, page cache, locks). A node whose inode number now belongs to another file leaves the hash table. */

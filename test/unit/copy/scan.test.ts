@@ -6,9 +6,10 @@ import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout} from 'node:timers/promises';
-import {Scan} from '../../../src/copy/scan.ts';
+import {Scan, UNPACKED_MAX} from '../../../src/copy/scan.ts';
 import {sizeOf} from '../../../src/copy/node.ts';
-import {type CopyTree, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
+import {CopyStore} from '../../../src/copy/store.ts';
+import {type CopyTree, nodeIn, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
 import {writeIndex} from '../../../src/copy/write-index.ts';
 import {scratchIndex} from '../../support/copy-trees.ts';
 
@@ -141,4 +142,44 @@ test('a look unpacks only what has changed, and the look after it finds nothing'
 	t.deepEqual(pathsOf(again, removed), []);
 	t.deepEqual(pathsOf(again, ino('busy/c')), [['busy', 'c']]);
 	t.is(new Reachable(again).contentBytes, 'abc'.length + 'blonger'.length + 'c'.length);
+});
+
+test('a look that finds many new files keeps few of them unpacked, and its tree is the same', t => {
+	const top = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
+	t.teardown(() => fs.rmSync(top, {recursive: true}));
+	const root = join(top, 'tree');
+	fs.mkdirSync(root);
+	const store = new CopyStore(join(top, 'copy'));
+	const options = {root: {path: root}, limitBytes: 1 << 20, append: () => 0, live: () => true};
+	const [plain, spilling] = [new Scan(options), new Scan({...options, spill: tree => store.spill(tree)})];
+	// Whatever the order of the listing, unchanged directories come before and after a spill.
+	const directories = Array.from({length: 10}, (_, n) => join(root, `d${n}`));
+	for (const directory of directories) {
+		fs.mkdirSync(join(directory, 'calm'), {recursive: true});
+		for (const name of ['calm/same', 'removed', 'changed']) fs.writeFileSync(join(directory, name), name);
+	}
+	const index = store.spill(plain.all(undefined));
+	for (const directory of directories) {
+		fs.mkdirSync(join(directory, 'new'));
+		for (let n = 0; n < UNPACKED_MAX / 4; n++) fs.symlinkSync(`to ${n}`, join(directory, `new/${n}`));
+		fs.appendFileSync(join(directory, 'changed'), '!');
+		fs.linkSync(join(root, 'd0/changed'), join(directory, 'link'));
+		fs.rmSync(join(directory, 'removed'));
+	}
+	const listed = (tree: CopyTree, ino = tree.root, path = ''): string[] => {
+		const {content, target, children = []} = nodeIn(tree, ino)!;
+		const below = [...children].flatMap(([name, child]) => listed(tree, child, `${path}/${name}`));
+		return [`${path} ${ino} ${content?.crc} ${target?.toString()}`, ...below].sort();
+	};
+	const wanted = listed(plain.all(treeOf(index))).join('\n');
+	const tree = spilling.all(treeOf(index));
+	t.true(tree.nodes.size < UNPACKED_MAX, String(tree.nodes.size));
+	t.true(listed(tree).join('\n') === wanted);
+	t.is(spilling.changes, plain.changes, 'a file with many names is read once');
+	const again = store.spill(spilling.all(tree));
+	t.is(spilling.changes, 0);
+	t.true(listed(treeOf(again)).join('\n') === wanted);
+	for (const each of [plain, spilling, index, again]) each.close();
+	t.throws(() => listed(tree), {message: /can't be read/});
+	t.deepEqual(fs.readdirSync(join(top, 'copy')), []);
 });
