@@ -10,7 +10,7 @@ import {parseArgs} from 'node:util';
 import {Cluster, config, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
-import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
+import {ofProgram, processesOf, processorMs, rssMib, withHelper} from './process-figures.ts';
 import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
@@ -68,9 +68,10 @@ const measure = async (
 ): Promise<{readonly costs: readonly Cost[]; readonly busy: number}> => {
 	const processes = hosts.map(processesOf);
 	const timesOf = (): ReadonlyArray<readonly number[]> =>
-		processes.map(each =>
-			['hekafsd', 'private mount', 'brick'].map(program => ofProgram(each, program, processorMs)),
-		);
+		processes.map(each => [
+			withHelper(each, processorMs),
+			...['private mount', 'brick'].map(program => ofProgram(each, program, processorMs)),
+		]);
 	const before = timesOf();
 	const machine = machineTimes();
 	const startMs = performance.now();
@@ -83,7 +84,7 @@ const measure = async (
 			daemon: daemon!,
 			mount: mount!,
 			brick: brick!,
-			mib: ofProgram(processes[host]!, 'hekafsd', rssMib),
+			mib: withHelper(processes[host]!, rssMib),
 		};
 	});
 	return {costs, busy: 1 - (idle - machine.idle) / (all - machine.all)};
@@ -155,7 +156,7 @@ const follow = async (cluster: Cluster, command: Command): Promise<Followed> => 
 	await writer.waitForOutput(/ready/);
 	await delay(IDLE_MS);
 	const workOf = (): readonly number[] =>
-		hosts.slice(SERVERS).map(host => ofProgram(processesOf(host), 'hekafsd', processorMs));
+		hosts.slice(SERVERS).map(host => withHelper(processesOf(host), processorMs));
 	const before = workOf();
 	const beganMs = Date.now();
 	const {exitCode, stderr} = await acting.hfs([command], {timeoutMs: CHANGE_LIMIT_MS});
@@ -204,7 +205,7 @@ const restRow = (
 ): string[] => {
 	const [servers, others] = [costs.slice(0, SERVERS), costs.slice(SERVERS)];
 	const of = (among: readonly Cost[], key: keyof Cost): string =>
-		among.length === 0 ? '–' : median(among.map(cost => cost[key])).toFixed(0);
+		among.length === 0 ? '–' : median(among.map(cost => cost[key])).toFixed(key === 'mib' ? 0 : 1);
 	const ownMs = costs.reduce((ms, {daemon, mount, brick}) => ms + daemon + mount + brick, 0);
 	return [
 		String(count),

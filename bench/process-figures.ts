@@ -22,7 +22,8 @@ export const processorMs = (pid: number): number => {
 
 /** Argument of a process → the program that the table names. */
 const PROGRAMS: ReadonlyArray<readonly [RegExp, string]> = [
-	[/hekafsd\.js|launcher-process\.m?js/, 'hekafsd'],
+	[/hekafsd\.js/, 'hekafsd'],
+	[/^hekafsd-run/, 'helper'],
 	[/--process-name brick/, 'brick'],
 	[/--process-name fuse/, 'private mount'],
 ];
@@ -58,3 +59,14 @@ export const ofProgram = (
 	program: string,
 	of: (pid: number) => number,
 ): number => processes.filter(each => each.program === program).reduce((total, {pid}) => total + of(pid), 0);
+
+/**
+ * The sum of a figure over hekafsd and the helper that starts its programs.
+ * @throws Error when one of them is not found: the sum would look better than it is
+ */
+export const withHelper = (processes: readonly Process[], of: (pid: number) => number): number =>
+	['hekafsd', 'helper'].reduce((total, program) => {
+		if (!processes.some(each => each.program === program))
+			throw new Error(`no process of ${program} is found`);
+		return total + ofProgram(processes, program, of);
+	}, 0);
