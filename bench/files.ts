@@ -3,23 +3,29 @@ import {readFileSync, writeFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
-import {Cluster, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
+import {
+	Cluster,
+	ROOT,
+	SENTINELS,
+	type Status,
+	statusOf,
+	untilSentinel,
+} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {waitFor} from '../native-tests/support/wait-for.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
-import {line, table} from './summary.ts';
+import {line, median, table} from './summary.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--backups] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--backups | --memory] [--write]
 
   --files N,N…    numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
   --join-up-to N  with more files, leave out the second config server, which takes longest (default: 20000)
   --backups       measure only backups, in all clusters at the same time, to compare them on a machine whose speed varies
+  --memory        measure only the memory of hekafsd, in all clusters at the same moments, against that of the first
   --write         put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
-const BEGIN = '<!-- npm run bench:files writes from here -->';
-const BEGIN_BACKUPS = '<!-- npm run bench:files -- --backups writes from here -->';
 const END = '<!-- to here -->';
 const LIMIT = {timeoutMs: 3_600_000};
 const POLL_MS = 500;
@@ -66,6 +72,15 @@ const whileChanging = async (host: Host): Promise<string> => {
 	return (((ofDaemon(host, processorMs) - before) * 1000) / (performance.now() - startMs)).toFixed(0);
 };
 
+const untilCopied = async (node: Host, files: number): Promise<void> => {
+	const has = async (): Promise<boolean> =>
+		(JSON.parse(await node.readFile(`${SENTINELS}/status`)) as Status).copy!.files > files;
+	await waitFor(has, {deadlineMs: LIMIT.timeoutMs, intervalMs: POLL_MS, what: 'the first copy'});
+};
+
+const listAll = async (node: Host): Promise<unknown> =>
+	node.run(['sh', '-c', `ls -lR ${ROOT}/many >/dev/null`], LIMIT);
+
 const HEADER = [
 	'files',
 	'making them',
@@ -85,10 +100,6 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 	// Without the log that tests want.
 	await using cluster = await Cluster.serving(2, 1, {env: {DEBUG: ''}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
-	const untilCopied = async (): Promise<void> => {
-		const has = async (): Promise<boolean> => ((await statusOf(node)).copy?.files ?? 0) > files;
-		await waitFor(has, {deadlineMs: LIMIT.timeoutMs, intervalMs: POLL_MS, what: 'the first copy'});
-	};
 	const cells: string[] = [];
 	const note = (cell: string): void => {
 		process.stderr.write(`${files} files, ${HEADER[cells.length + 1]}: ${cell}\n`);
@@ -97,14 +108,14 @@ const measure = async (files: number, isToJoin: boolean): Promise<readonly strin
 	await stop(cluster, node);
 	note(await timed(async () => server.run(['python3', '-c', FILL, ROOT, String(files)], LIMIT)));
 	await cluster.start(node);
-	note(await timed(untilCopied));
+	note(await timed(async () => untilCopied(node, files)));
 	await stop(cluster, node);
 	note(await timed(async () => cluster.start(node).then(async () => untilSentinel(node, 'healthy', true))));
 	await delay(SETTLE_MS);
 	note(ofDaemon(node, rssMib).toFixed(0));
 	note(await whileChanging(node));
 	note(ofDaemon(node, rssMib).toFixed(0));
-	note(await timed(async () => node.run(['sh', '-c', `ls -lR ${ROOT}/many >/dev/null`], LIMIT)));
+	note(await timed(async () => listAll(node)));
 	await delay(SETTLE_MS);
 	note(ofDaemon(node, rssMib).toFixed(0));
 	note(await timed(async () => hfs(node, 'backup', ARCHIVE)));
@@ -199,11 +210,59 @@ const backupsTable = async (sizes: readonly number[]): Promise<string> => {
 	}
 };
 
+const PHASES: Readonly<Record<string, (node: Host, files: number) => Promise<unknown>>> = {
+	'first copy': untilCopied,
+	'at rest': async () => delay(SETTLE_MS),
+	'one change a second': whileChanging,
+	'`ls -lR`': listAll,
+	'changes after that': whileChanging,
+	'`hfs_config backup`': async node => hfs(node, 'backup', ARCHIVE),
+};
+
+/**
+ * All second nodes start at once and begin each phase together: hekafsd gives memory back every two minutes, so only processes of one age
+ * can be compared. Each cell has the median and the most of the ratios to the first cluster.
+ */
+const memoryTable = async (sizes: readonly number[]): Promise<string> => {
+	const clusters: Cluster[] = [];
+	try {
+		for (const files of sizes) {
+			const env: Record<string, string> = {DEBUG: '', HEKAFS_COPY_LIMIT: '1'};
+			const cluster = await Cluster.serving(2, 1, {env});
+			clusters.push(cluster);
+			await stop(cluster, cluster.host(2));
+			await fillPrivately(cluster, files);
+			// Only the second node, which starts again, makes a copy.
+			delete env['HEKAFS_COPY_LIMIT'];
+		}
+		await Promise.all(clusters.map(async cluster => cluster.start(cluster.host(2))));
+		const nodes = clusters.map(cluster => cluster.host(2));
+		const processes = nodes.map(processesOf);
+		const rows: string[][] = [];
+		for (const [name, phase] of Object.entries(PHASES)) {
+			const samples: number[][] = [];
+			const ended = Promise.all(nodes.map(async (node, i) => phase(node, sizes[i]!))).then(() => true);
+			do samples.push(processes.map(each => ofProgram(each, 'hekafsd', rssMib)));
+			while (!(await Promise.race([ended, delay(POLL_MS, false)])));
+			const cells = sizes.slice(1).map((_, i) => {
+				const ratios = samples.map(mib => mib[i + 1]! / mib[0]!);
+				return `${median(ratios).toFixed(2)} [${Math.max(...ratios).toFixed(2)}]`;
+			});
+			rows.push([name, `${median(samples.map(mib => mib[0]!)).toFixed(0)} MiB`, ...cells]);
+			process.stderr.write(`${line(rows.at(-1)!)}\n`);
+		}
+		return table(['during', ...sizes.map(files => `${files.toLocaleString('en')} files`)], rows);
+	} finally {
+		for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
+	}
+};
+
 const {values} = parseArgs({
 	options: {
 		files: {type: 'string', default: '100,2000'},
 		'join-up-to': {type: 'string', default: '20000'},
 		backups: {type: 'boolean', default: false},
+		memory: {type: 'boolean', default: false},
 		write: {type: 'boolean', default: false},
 		help: {type: 'boolean', default: false},
 	},
@@ -211,11 +270,11 @@ const {values} = parseArgs({
 if (values.help) process.stdout.write(USAGE);
 else {
 	const sizes = values.files.split(',').map(Number);
-	const text = await (values.backups ? backupsTable(sizes) : filesTable(sizes, Number(values['join-up-to'])));
+	const only = (['backups', 'memory'] as const).find(flag => values[flag]);
+	const text = await (only === undefined
+		? filesTable(sizes, Number(values['join-up-to']))
+		: {backups: backupsTable, memory: memoryTable}[only](sizes));
+	const begin = `<!-- npm run bench:files${only === undefined ? '' : ` -- --${only}`} writes from here -->`;
 	process.stdout.write(`\n${text}\n`);
-	if (values.write)
-		writeFileSync(
-			DOCUMENT,
-			withGenerated(readFileSync(DOCUMENT, 'utf8'), values.backups ? BEGIN_BACKUPS : BEGIN, END, text),
-		);
+	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), begin, END, text));
 }
