@@ -11,6 +11,7 @@ import {
 } from 'node:fs';
 import {join} from 'node:path';
 import {countBlame} from '../../src/gluster/blame.ts';
+import {isIndexEmpty} from '../../src/gluster/brick-tree.ts';
 import {DIRTY, dirtyOf} from '../../src/gluster/cut-changes.ts';
 import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
 import {cstring} from '../../src/posix/libc.ts';
@@ -93,8 +94,10 @@ nativeTest(['root'], 'a saved index comes back once, with changed names and cut-
 	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', gfidOf(2))];
 	for (const directory of [names, join(indices, 'dirty'), join(brick.root, 'directory')])
 		mkdirSync(directory, {recursive: true});
+	t.true(await isIndexEmpty(brick.root));
 	for (const empty of [file, join(indices, 'dirty', gfidOf(1)), Buffer.from(`${names}/\xff\n`, 'latin1')])
 		writeFileSync(empty, '');
+	t.false(await isIndexEmpty(brick.root));
 	lsetxattr(cstring(file), DIRTY, BLAME);
 	symlinkSync('../../../directory', brick.handle(2));
 	brick.listInIndex(2);

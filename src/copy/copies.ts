@@ -112,9 +112,10 @@ export class Copies {
 		if (this.#othersUpTo !== ((before + paths.length) | 0)) this.#ownUpTo = this.#othersUpTo;
 	}
 
-	/** The more nodes the cluster has, the more seldom each compares a large tree. */
-	set nodes(count: number) {
-		this.#turn.nodes = count;
+	/** Sets how often the whole tree is compared; the arguments are as in `Turn`. */
+	pace(nodes: number, slowdown: number): void {
+		this.#turn.nodes = nodes;
+		this.#turn.slowdown = slowdown;
 	}
 
 	/** The copy with that number is being read, and must stay on the disk. 0: none is. */

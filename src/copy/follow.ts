@@ -86,13 +86,13 @@ export class ScanPace {
 		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, inMs);
 	}
 
-	/** Called after a look at the whole tree. @param nodes of the cluster */
-	looked(nodes: number): void {
+	/** Called after a look at the whole tree. */
+	looked({nodes, slowdown}: Pick<Turn, 'nodes' | 'slowdown'>): void {
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
 		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const restMs = Math.min(LOOK_REST_MAX_MS, passMs * share);
-		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, restMs);
+		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs * slowdown, restMs);
 	}
 
 	/** The tree is too large. Each look reads up to the limit, so it is not repeated sooner than one that succeeds. */
@@ -286,7 +286,7 @@ export class Follow {
 			const start = performance.now();
 			const done = this.#guarded(() => (due ? this.#lookAtAll() : this.#lookAtTold()));
 			this.#pace.rest(start);
-			if (done === 'full') this.#pace.looked(this.#turn.nodes);
+			if (done === 'full') this.#pace.looked(this.#turn);
 			else if (done === 'too large') this.#pace.tooLarge(start);
 			else if (done === 'failed') this.#pace.failed();
 			// The copy does not know the place of a change, so the whole tree is looked at, unless that is known to fail.

@@ -53,8 +53,9 @@ const OWNER = 0;
 /** The copy that is being served; it must not be removed. */
 const SERVED = 1;
 const NODES = 2;
+const SLOWDOWN = 3;
 
-export const createTurn = (): SharedArrayBuffer => new SharedArrayBuffer(12);
+export const createTurn = (): SharedArrayBuffer => new SharedArrayBuffer(16);
 
 /**
  * The right to write to the copy, which one follower has at a time. A follower that returns late from a dead mount no longer has it (I6).
@@ -80,6 +81,14 @@ export class Turn {
 	}
 	set nodes(count: number) {
 		Atomics.store(this.#cells, NODES, count);
+	}
+
+	/** By which factor this node stretches the rests of its background work; a whole number. */
+	get slowdown(): number {
+		return Atomics.load(this.#cells, SLOWDOWN) || 1;
+	}
+	set slowdown(factor: number) {
+		Atomics.store(this.#cells, SLOWDOWN, factor);
 	}
 
 	isOf(follower: number): boolean {

@@ -62,10 +62,13 @@ interface FoundFiles {
 	spilled?: CopyIndex;
 }
 
+/** All looks read into this, also one that `live` begins within another. With one each, every sixth cost a collection of garbage. */
+const scratch = Buffer.alloc(1 << 20);
 const LIST_BYTES = 65536;
 
 /** Lists a directory that is open. @returns names, as bytes in latin1, without `.` and `..`; or the negative error number */
-const namesOf = (fd: number, buffer: Buffer): string[] | number => {
+const namesOf = (fd: number): string[] | number => {
+	const buffer = scratch.subarray(0, LIST_BYTES);
 	const names: string[] = [];
 	for (;;) {
 		const size = getdents64(fd, buffer);
@@ -80,7 +83,6 @@ const namesOf = (fd: number, buffer: Buffer): string[] | number => {
 };
 
 const HIDDEN = '.hekafs';
-const CHUNK = 1 << 20;
 /** A file that changes during this many readings is unsettled; up to a page of it is read at one moment. */
 const READINGS = 3;
 const PAGE_BYTES = 4096;
@@ -96,8 +98,6 @@ export class Scan {
 	readonly #root: number;
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	readonly #after = Buffer.alloc(STATX_SIZE);
-	readonly #chunk = Buffer.alloc(CHUNK);
-	readonly #list = Buffer.alloc(LIST_BYTES);
 	#before: CopyTree | undefined;
 	#found: FoundFiles | undefined;
 	readonly #spilled = new Set<CopyIndex>();
@@ -269,7 +269,7 @@ export class Scan {
 	#directory(fd: number, nodes: Map<bigint, CopyNode>, isRoot: boolean): bigint | number {
 		const result = this.#stat(fd, EMPTY_PATH, AT.EMPTY_PATH);
 		if (result < 0) return result;
-		const names = namesOf(fd, this.#list);
+		const names = namesOf(fd);
 		if (typeof names === 'number') return names;
 		const kept = keepAttributes(this.#statx);
 		const ino = inoOf(kept);
@@ -406,9 +406,9 @@ export class Scan {
 
 	/** Reads a small file at one moment; a larger one is left to the next look. */
 	#page(fd: number): Content | number {
-		const got = pread(fd, this.#chunk.subarray(0, PAGE_BYTES + 1), 0);
+		const got = pread(fd, scratch.subarray(0, PAGE_BYTES + 1), 0);
 		if (got < 0 || got > PAGE_BYTES) return got < 0 ? got : -ERRNO.EBUSY;
-		const bytes = this.#chunk.subarray(0, got);
+		const bytes = scratch.subarray(0, got);
 		return {offset: this.#o.append(bytes), length: got, crc: crc32(bytes)};
 	}
 
@@ -419,17 +419,17 @@ export class Scan {
 		let crc = 0;
 		// `live` may append other files, and must not be called between the pieces of this one.
 		for (;;) {
-			const got = pread(fd, this.#chunk, length);
+			const got = pread(fd, scratch, length);
 			if (got < 0) return got;
 			if (got === 0) return {offset, length, crc};
 			if (length + got > this.#o.limitBytes) throw new ScanEnd('too large', 'a file that grows');
-			const piece = this.#chunk.subarray(0, got);
+			const piece = scratch.subarray(0, got);
 			const at = this.#o.append(piece);
 			if (length === 0) offset = at;
 			crc = crc32(piece, crc);
 			length += got;
 			// The next read would ask the servers only to find the end. The attributes are compared afterwards.
-			if (got < this.#chunk.length && length >= size) return {offset, length, crc};
+			if (got < scratch.length && length >= size) return {offset, length, crc};
 		}
 	}
 
@@ -441,7 +441,7 @@ export class Scan {
 			xattrs: readUserXattrs(directory, name),
 		};
 		if (typeOf(kept) !== TYPE.symlink) return {...node, target: undefined};
-		const length = readlinkat(directory, name, this.#list);
-		return length < 0 ? length : {...node, target: Buffer.from(this.#list.subarray(0, length))};
+		const length = readlinkat(directory, name, scratch);
+		return length < 0 ? length : {...node, target: Buffer.from(scratch.subarray(0, length))};
 	}
 }

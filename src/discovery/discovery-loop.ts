@@ -185,7 +185,10 @@ export class DiscoveryLoop {
 			acting: reports.flatMap(({acting}) => (acting === undefined ? [] : [acting])),
 			hints: latest === undefined ? [] : this.#hints(latest),
 			detached: latest !== undefined && isDetached(this.#o.self, latest.members ?? [], this.#answers),
-			areServersHealthy: areHealthy(this.#o.servers(), this.#answers),
+			areServersHealthy: areHealthy(
+				this.#o.servers().filter(({uuid}) => uuid !== this.#o.self),
+				this.#answers,
+			),
 			bricksDown: new Map(
 				reports.flatMap(({node, reasons}) =>
 					reasons.filter(({code}) => code === 'brick-down').map(reason => [node.uuid, reason] as const),

@@ -86,3 +86,10 @@ export const indexedFiles = async function* (
 		if (file !== undefined) yield file;
 	}
 };
+
+/** Whether both lists are empty. @throws as `indexedFiles` */
+export const isIndexEmpty = async (directory: string): Promise<boolean> => {
+	for (const name of ['xattrop', 'dirty'] satisfies IndexName[])
+		if ((await readdir(join(directory, INDICES, name))).some(entry => GFID.test(entry))) return false;
+	return true;
+};

@@ -85,7 +85,7 @@ export class KeptCopies {
 
 	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */
 	turn(agreed: boolean, nodes: number): void {
-		this.#copies.nodes = nodes;
+		this.#copies.pace(nodes, this.#node().paceOf(1));
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;
 		if (current.generation === this.#followed) return;

@@ -21,6 +21,7 @@ import {
 	parseReplicateState,
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
+import {isIndexEmpty} from '../gluster/brick-tree.ts';
 import {ChangeMarks, mendHalfMade} from '../gluster/cut-changes.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
@@ -309,6 +310,10 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	async blames(directory: string, among: readonly NodeUuid[]): Promise<number> {
 		return countBlame(directory, among.map(clientName));
+	}
+
+	async isIndexEmpty(directory: string): Promise<boolean> {
+		return isIndexEmpty(directory).catch(() => false);
 	}
 
 	async hasCutChanges(directory: string): Promise<boolean> {

@@ -37,6 +37,8 @@ export const restAfterCount = (tookMs: number, clean: boolean): number =>
  */
 export type Mend = (set: ServerSet) => Promise<number>;
 
+export const NO_HEALS: Heals = {pending: 0, splitBrain: 0, unreachable: 0};
+
 /** Whether nothing is pending, and all servers have been asked. */
 export const isClean = ({pending, splitBrain, unreachable}: Heals): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
@@ -82,7 +84,7 @@ export class HealCounter {
 
 	/** Takes the config servers' word that nothing is pending, in place of two counts. */
 	believeClean(nowMs: number): void {
-		this.#settled = {pending: 0, splitBrain: 0, unreachable: 0};
+		this.#settled = NO_HEALS;
 		this.#zeros = AGREEING_COUNTS;
 		this.#nonZeros = 0;
 		this.#nextAtMs = nowMs + QUIET_INTERVAL_MS;

@@ -28,7 +28,7 @@ export interface Knowledge {
 	readonly hints: readonly Reason[];
 	/** Whether this node was detached from the cluster. If that happened while it was off, its own glusterd does not know. */
 	readonly detached: boolean;
-	/** Whether each config server said last that it is healthy. Never on a config server, which does not ask itself. */
+	/** Whether each config server, other than this node, said last that it is healthy. */
 	readonly areServersHealthy?: boolean;
 	/** Why bricks do not run, as their servers report. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;

@@ -12,7 +12,7 @@ import {BrickWatch, lookThrough, QuorumWatch, seesAll} from './look.ts';
 import {type Heals, sleep} from './ports.ts';
 import {chooseCorrection, type Correction, correct} from './correct.ts';
 import {decide, type Decision, type Facts} from './decide.ts';
-import {HealCounter, type Mend} from './heal-counter.ts';
+import {HealCounter, type Mend, NO_HEALS} from './heal-counter.ts';
 import {
 	givesWayTo,
 	isHealthyBy,
@@ -70,6 +70,8 @@ export class Loop {
 	 * that of the servers, and hold their healing up; so it waits for their word (ADR-0082).
 	 */
 	#isLate = false;
+	/** As in `Knowledge`, at the last round of discovery. */
+	#areServersHealthy = false;
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
 	#upBefore: ReadonlySet<NodeUuid> = new Set();
@@ -142,6 +144,9 @@ export class Loop {
 		const newest = newestOf(knowledge().sets, node.state?.filesystemId);
 		node.asked ||= knowledge().asked;
 		node.heardEpoch = Math.max(node.heardEpoch, newest?.epoch ?? 0);
+		const {areServersHealthy = false} = knowledge();
+		if (this.#areServersHealthy && !areServersHealthy) this.#heals.hasten();
+		this.#areServersHealthy = areServersHealthy;
 		const pending = node.state?.pending;
 		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
 			node.pendingHeardAtMs = node.ports.now();
@@ -315,7 +320,7 @@ export class Loop {
 	}
 
 	async #countHeals(): Promise<void> {
-		const {current, ports} = this.#options.node;
+		const {current, ports, state} = this.#options.node;
 		const set = current?.set;
 		if (set === undefined || this.#decision.verdict !== 'agreed') return;
 		if (this.#isLate && this.#areServersClean(set)) {
@@ -326,9 +331,12 @@ export class Loop {
 		}
 		this.#isLate &&= this.#options.node.isIdle;
 		if (this.#isLate) return;
-		// The config servers count for everybody. A count by each node would cost every brick a client for each node.
-		if (this.#heals.isAtRest && this.#options.knowledge().areServersHealthy === true) return;
-		const count = async (counted: typeof set): Promise<Heals> => ports.bricks.countHeals(counted);
+		// Each count costs a process, and every brick a client. So by routine each server answers for its own brick, and all believe it.
+		const isVouchedFor = this.#heals.isAtRest && this.#areServersHealthy;
+		const brick = state?.brick?.directory;
+		if (isVouchedFor && brick === undefined) return;
+		const count = async (): Promise<Heals> =>
+			isVouchedFor && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
 		const changed = await this.#heals.turn(() => ports.now(), set, count);
 		if (changed) this.nudge();
 	}

@@ -103,6 +103,8 @@ export interface Bricks {
 	isMarked(directory: string, joining: NodeUuid): Promise<boolean>;
 	/** The number of entries for which this node's brick blames one of these servers: acknowledged changes that the server lacks. */
 	blames(directory: string, among: readonly NodeUuid[]): Promise<number>;
+	/** Whether the brick in this directory lists no file for a heal: then it adds nothing to `countHeals`. False when that is not known. */
+	isIndexEmpty(directory: string): Promise<boolean>;
 	/** Whether changes were cut off on the brick in this directory that may have been made on some servers only. */
 	hasCutChanges(directory: string): Promise<boolean>;
 	/**

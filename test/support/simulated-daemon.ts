@@ -322,7 +322,10 @@ export class Daemon {
 			),
 			hints: [],
 			detached: false,
-			areServersHealthy: areHealthy(this.node.state?.set.servers ?? [], answers),
+			areServersHealthy: areHealthy(
+				this.node.state?.set.servers.filter(({uuid}) => uuid !== this.node.self) ?? [],
+				answers,
+			),
 			bricksDown: new Map(),
 		};
 	}

@@ -152,6 +152,8 @@ export class Machine {
 			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
 			// oxlint-disable-next-line typescript/require-await -- a look
 			blames: async (directory, among) => blamesOf(this.directories.get(directory)!, among),
+			isIndexEmpty: async directory =>
+				Promise.resolve([...this.directories.get(directory)!.blame.values()].every(({size}) => size === 0)),
 			hasCutChanges: async () => Promise.resolve(false),
 			// oxlint-disable-next-line typescript/require-await -- a look
 			countHeals: async (set, only, under): Promise<Heals> =>

@@ -3,12 +3,17 @@ import test from 'ava';
 import {ScanPace} from '../../../src/copy/follow.ts';
 
 /** @returns the rest after a look, in whole seconds */
-const restS = (passMs: number, nodes: number, earlier?: {ms: number; files: number}): number => {
+const restS = (
+	passMs: number,
+	nodes: number,
+	earlier?: {ms: number; files: number},
+	slowdown = 1,
+): number => {
 	const pace = new ScanPace(10_000);
 	if (earlier !== undefined) pace.passed(earlier.ms, earlier.files);
 	pace.passed(passMs, 200);
 	const nowMs = performance.now();
-	pace.looked(nodes);
+	pace.looked({nodes, slowdown});
 	return Math.floor((pace.nextLookMs - nowMs) / 10_000) * 10;
 };
 
@@ -22,4 +27,9 @@ test('the looks of all nodes take the less of the time the more nodes there are;
 test('a quick look counts only while the tree has not grown much since', t => {
 	t.is(restS(400, 50, {ms: 40, files: 150}), 50);
 	t.is(restS(400, 50, {ms: 40, files: 1}), 500);
+});
+
+test('an idle node compares a small tree more seldom, and a large one as seldom as ever', t => {
+	t.is(restS(5, 4, undefined, 3), 30);
+	t.is(restS(2000, 50, undefined, 3), 2500);
 });

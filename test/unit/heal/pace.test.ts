@@ -17,7 +17,7 @@ test('a node without a brick takes its time while nobody asks it for anything; a
 	t.is(paceOf(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
-test('a node without a brick counts no heals while the config servers say that there are none', async t => {
+test('no node counts heals while the indices of all config servers are empty', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
 	await run.rest();
 	await run.pass(60_000);
@@ -31,13 +31,16 @@ test('a node without a brick counts no heals while the config servers say that t
 			},
 		});
 	await run.pass(300_000);
-	t.deepEqual(
-		counts.map(count => count > 0),
-		[true, true, false],
-	);
-	const {loop} = run.cluster.daemon(3);
-	t.is(loop.decision.health, 'healthy');
+	t.deepEqual(counts, [0, 0, 0]);
+	const loopOf = (number: number) => run.cluster.daemon(number).loop;
+	t.is(loopOf(3).decision.health, 'healthy');
 	pending = 7;
-	await run.pass(40_000);
-	t.is(loop.heals?.pending, 7, 'it counts by itself when they say something else');
+	Object.assign(run.cluster.daemon(1).node.ports.bricks, {isIndexEmpty: async () => Promise.resolve(false)});
+	for (let s = 0; s < 40 && loopOf(1).heals?.pending === 0; s++) await run.pass(1000);
+	await run.pass(8000);
+	t.deepEqual(
+		[1, 2, 3].map(number => loopOf(number).heals?.pending),
+		[7, 7, 7],
+		'the others count as soon as they hear of it',
+	);
 });
