@@ -122,6 +122,8 @@ export class GlusterPorts implements Mounts, Bricks {
 	readonly #o: GlusterPortsOptions;
 	#generation = 0;
 	readonly #admission: Admission;
+	/** The brick's last volfile: the loop compares it with that of the running brick every second. */
+	#volfile: {readonly key: string; readonly text: string} | undefined;
 
 	constructor(options: GlusterPortsOptions) {
 		this.#o = options;
@@ -341,8 +343,11 @@ export class GlusterPorts implements Mounts, Bricks {
 	#brick(set: ServerSet, directory: string, allowAddresses: readonly string[]): BrickOptions {
 		const {self, brickPort, joinedPort, runDirectory, logDirectory, tls} = this.#o;
 		const port = joinedPort() ?? brickPort;
+		const options = {set, self, brickDirectory: directory, port, allowAddresses, tls};
+		const key = JSON.stringify(options);
+		if (this.#volfile?.key !== key) this.#volfile = {key, text: brickVolfile(options)};
 		return {
-			volfile: brickVolfile({set, self, brickDirectory: directory, port, allowAddresses, tls}),
+			volfile: this.#volfile.text,
 			directory,
 			port,
 			runDirectory,
