@@ -119,6 +119,8 @@ export const prepare = async (node: Node, change: SetChange): Promise<Answer> =>
 		const {bricks} = node.ports;
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined || change.subject === node.self) return;
+		// Undone before the brick's turn came. The brick goes on taking writes, so a saved index would be out of date.
+		if (!exportsNow(node, change.to)) return;
 		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
 		if (await bricks.running(change.to, directory)) return;
 		// Old blame can look like the mark of a new brick.

@@ -317,15 +317,19 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 const HEALED_LIMIT_MS = 15_000;
 const HEALED_POLL_MS = 200;
 
-/** The number of entries for which these servers blame each other; each looks at its own brick. */
-const blamesAmong = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<number> => {
+/** The number of entries for which these servers blame one of `among`; each looks at its own brick. */
+const blamesAmong = async (
+	context: ChangeContext,
+	servers: readonly NodeUuid[],
+	among = servers,
+): Promise<number> => {
 	const {node} = context;
 	const blames = async (server: NodeUuid): Promise<number> => {
 		if (server !== node.self)
-			return node.ports.peers.blames(server, changeOf(context), servers, secretOf(context));
+			return node.ports.peers.blames(server, changeOf(context), among, secretOf(context));
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined) throw new Error('BUG: a server without a brick');
-		return node.ports.bricks.blames(directory, servers);
+		return node.ports.bricks.blames(directory, among);
 	};
 	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
 };
@@ -369,7 +373,11 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {now} = node.ports;
 	if (step.servers.length < 2) return;
 	const isDead = step.servers.length < changeOf(context).from.servers.length;
-	const deadline = now() + HEALED_LIMIT_MS;
+	let deadline = now() + HEALED_LIMIT_MS;
+	// The daemons also go through all that the dead server lacks. A further attempt would have to begin with that again.
+	const countBacklog = async (): Promise<number> =>
+		isDead ? blamesAmong(context, step.servers, [changeOf(context).subject]) : 0;
+	let backlog = 0;
 	let healing = false;
 	for (;;) {
 		let unknown: unknown;
@@ -383,10 +391,15 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 		}
 		if (blames !== undefined) {
 			context.progress(`waiting for ${blames} heals`);
-			if (!healing) await startHealing(context, step.servers, isDead);
+			if (!healing) {
+				backlog = await countBacklog();
+				await startHealing(context, step.servers, isDead);
+			}
 			healing = true;
 		}
 		if (now() > deadline && blames === undefined) throw unknown;
+		const left = now() > deadline ? await countBacklog() : backlog;
+		if (left < backlog) [backlog, deadline] = [left, now() + HEALED_LIMIT_MS];
 		if (now() > deadline)
 			// Not tried again at once: writers have waited for it.
 			throw new HekafsError('HEKAFS_REFUSED', `${blames} heals are pending`, {

@@ -1,6 +1,6 @@
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
-import {startHealingFenced} from '../../../src/heal/serving.ts';
+import {prepare, startHealingFenced} from '../../../src/heal/serving.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
 import {setOf} from '../../support/sets.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
@@ -82,3 +82,44 @@ test('no self-heal daemon is started for a change that was undone while it waite
 	});
 	t.deepEqual(started, []);
 });
+
+/** Three servers, of which the third is dead. */
+const withDeadServer = async (): Promise<SimulatedRun> => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.rest();
+	run.cluster.powerOff(3);
+	await run.pass(5000);
+	return run;
+};
+
+test('no index is saved for a change that was undone while it waited for its turn', async t => {
+	const first = await withDeadServer();
+	const pending = () => first.cluster.machine(2).state!.pending;
+	Object.assign(first.cluster.daemon(1).node.ports.bricks, {blames: async () => Promise.resolve(1)});
+	void first.begin({kind: 'retire', node: 1, subject: 3});
+	await first.pass(10_000, () => pending() !== null);
+	const {change} = pending()!;
+
+	// The same cluster once more, before that change.
+	const run = await withDeadServer();
+	const {node} = run.cluster.daemon(2);
+	const preparing = prepare(node, change);
+	node.vote(change, {kind: 'abandon'});
+	await run.pass(1000);
+	t.like(await preparing, {kind: 'yes'});
+	t.is(run.cluster.machine(2).brick!.disk.saved.size, 0);
+});
+
+for (const shrinks of [true, false])
+	test(`retiring a dead server ${shrinks ? 'waits while its backlog shrinks' : 'gives up when nothing moves'}`, async t => {
+		const run = await withDeadServer();
+		const {ports} = run.cluster.daemon(1).node;
+		const healedAtMs = ports.now() + 40_000;
+		const blames = async (_directory: string, among: readonly unknown[]): Promise<number> => {
+			const leftMs = Math.max(0, healedAtMs - ports.now());
+			return Promise.resolve(among.length === 1 && shrinks ? leftMs : Math.min(1, leftMs));
+		};
+		Object.assign(ports.bricks, {blames});
+		const outcome = await run.request({kind: 'retire', node: 1, subject: 3});
+		t.is(run.cluster.machine(1).state!.set.servers.length, shrinks ? 2 : 3, JSON.stringify(outcome));
+	});
