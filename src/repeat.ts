@@ -13,6 +13,15 @@ export interface Pace {
 const BEAT_MS = 250;
 /** Waits of this length or more end at its multiples. Otherwise four jobs that come once a second wake the process four times a second. */
 const BAR_MS = 1000;
+/** The jobs of an idle node come at multiples of this (src/heal/node.ts). In the same second they also share their lookups. */
+const IDLE_BAR_MS = 3000;
+
+/** When a wait ends: up to half a bar late, and on an idle node as much earlier as it takes to meet the other jobs. Pure. */
+export const endOfWait = (nowMs: number, ms: number): number => {
+	const stepMs = ms < BAR_MS ? BEAT_MS : BAR_MS;
+	const endMs = Math.round((nowMs + ms) / stepMs) * stepMs;
+	return ms % IDLE_BAR_MS === 0 ? endMs - (endMs % IDLE_BAR_MS) : endMs;
+};
 
 /** What is to be done, by the number of the beat. */
 const dueAt = new Map<number, Set<() => void>>();
@@ -43,8 +52,7 @@ export const afterAbout = (ms: number, action: () => void): (() => void) => {
 		const exact = setTimeout(action, ms);
 		return () => clearTimeout(exact);
 	}
-	const stepMs = ms < BAR_MS ? BEAT_MS : BAR_MS;
-	const at = (Math.round((performance.now() + ms) / stepMs) * stepMs) / BEAT_MS;
+	const at = endOfWait(performance.now(), ms) / BEAT_MS;
 	const actions = dueAt.get(at) ?? new Set();
 	actions.add(action);
 	if (!dueAt.has(at)) {

@@ -1,7 +1,7 @@
 /** The pace of background work. */
 import test from 'ava';
 import {setTimeout as delay} from 'node:timers/promises';
-import {afterAbout, repeat, restAfter} from '../../src/repeat.ts';
+import {afterAbout, endOfWait, repeat, restAfter} from '../../src/repeat.ts';
 
 const PACE = {everyMs: 100, share: 10, restMaxMs: 1000};
 
@@ -123,4 +123,16 @@ test('the rest after a long turn is over by the time that something is due again
 	end();
 	t.is(turnsMs.length, 2);
 	t.true(turnsMs[1]! - dueMs < 500, `${turnsMs[1]! - dueMs} ms`);
+});
+
+test('the jobs of an idle node meet in one second, and keep their pace from then on', t => {
+	t.deepEqual(
+		[3020, 4020, 5020].map(nowMs => endOfWait(nowMs, 3000)),
+		[6000, 6000, 6000],
+	);
+	t.deepEqual(
+		[5999, 6020].map(nowMs => endOfWait(nowMs, 3000)),
+		[9000, 9000],
+	);
+	t.is(endOfWait(4020, 1000), 5000);
 });
