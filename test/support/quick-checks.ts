@@ -1,6 +1,6 @@
 /** P1 to P3 over the fast model, and what "all is well" means once everything has come to rest. */
 import {hasServer, sameSet} from '../../src/membership/server-set.ts';
-import {ABSENT, countOf, type Mount} from './quick-node.ts';
+import {ABSENT, type Mount} from './quick-node.ts';
 import {judgeMount} from './quick-steps.ts';
 import {FILES, type QuickWorld, Violation} from './quick-world.ts';
 
@@ -66,30 +66,6 @@ export class QuickChecks {
 				throw new Violation(`P2: node ${index} reads ${value} from ${path}, not ${[...allowed].join()}`);
 		}
 		return true;
-	}
-
-	/**
-	 * What is left to an operator: a path that all servers hold and each is blamed for. AFR gets there when servers take turns in
-	 * being away while heals are pending; it refuses reads and writes of such a file, and status names it.
-	 */
-	resolveSplitBrains(): void {
-		const world = this.#world;
-		const mount = world.nodes.find(node => node.gateOpen)?.mount;
-		if (mount === undefined) return;
-		const live = world.live(mount);
-		if (countOf(live) !== mount.servers.length) return;
-		const bricks = mount.servers.map(index => world.nodes[index]!.served!.brick);
-		for (const [path, allowed] of this.#allowed.entries()) {
-			if (world.sources(live, path) !== 0) continue;
-			const chosen = bricks.find(({data}) => allowed.has(data[path]!));
-			if (chosen === undefined) throw new Violation(`P2: nobody has what was acknowledged of ${path}`);
-			world.tally.splitBrains++;
-			world.note(() => `split brain of ${path}: ${chosen.data[path]} is chosen`);
-			for (const brick of bricks) {
-				brick.data[path] = chosen.data[path]!;
-				brick.blame[path] = 0;
-			}
-		}
 	}
 
 	/** Why not all is well; undefined when it is. */

@@ -289,7 +289,6 @@ class Schedule {
 			this.#run(() => turn(world, node, pending != null && !isActedOn && random.chance(0.4)));
 			for (let path = 0; path < world.paths; path++) world.heal(node, path);
 		}
-		this.checks.resolveSplitBrains();
 		this.checks.now();
 	}
 

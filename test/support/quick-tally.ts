@@ -28,8 +28,6 @@ export interface Tally {
 	late: number;
 	lost: number;
 	twice: number;
-	/** Files that AFR left to the operator. */
-	splitBrains: number;
 	/** Starts of nodes that were away. */
 	returns: number;
 	/** Servers that join again. */
@@ -58,7 +56,6 @@ export const newTally = (): Tally => ({
 	late: 0,
 	lost: 0,
 	twice: 0,
-	splitBrains: 0,
 	returns: 0,
 	rejoined: 0,
 });
