@@ -1,5 +1,5 @@
 import test from 'ava';
-import {brickWord, connectionWord, sentinelTexts} from '../../../src/membership/report-text.ts';
+import {brickWord, connectionWord, healsAmong, sentinelTexts} from '../../../src/membership/report-text.ts';
 import {reportOf, setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
@@ -54,4 +54,12 @@ test("a node's own brick may run and not be reached; of others only the connecti
 	t.is(brickWord(running, own), 'runs, not reached');
 	t.is(brickWord(running, {...own, uuid: uuidOf(2)}), 'down');
 	t.is(brickWord(reportOf(1, set, {brick: null}), own), 'down');
+});
+
+test('heals that are pending while a server is down are said to wait for it', t => {
+	const among = (up: boolean, pending: number): string =>
+		healsAmong({servers: [{uuid: uuidOf(1), address: 'h1', up}], heals: {pending, splitBrain: 0}});
+	t.is(among(true, 2), '');
+	t.is(among(false, 0), ' among the servers that are up');
+	t.is(among(false, 2), ' among the servers that are up, until all are up or retired');
 });
