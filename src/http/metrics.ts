@@ -373,7 +373,7 @@ const OF_THE_OVERLAY: readonly Figure[] = [
 	gauge('hekafs_open_handles', 'Open files and directories, locks included', m => one(m.fuse.handles)),
 ];
 
-/** In the order in which they are shown. */
+/** In the order of docs/INTERFACE.md. */
 export const FIGURES: readonly Figure[] = [
 	...OF_THE_CLUSTER,
 	...OF_THE_COPY,
@@ -381,28 +381,45 @@ export const FIGURES: readonly Figure[] = [
 	...OF_PLUGINS,
 ];
 
+const DAY_MS = 86_400_000;
+
 /** The daemon's figures as Prometheus text. */
 export class Metrics {
-	readonly #registry = new Registry();
+	readonly #ofNode: Registry;
+	readonly #ofOverlay: Registry;
 	#moment: Moment | undefined;
+	/** Most lines are the overlay's, and stay the same at rest. To write them took a fifth of an idle node's processor time. */
+	#overlay: {readonly source: string; readonly text: Promise<string>} | undefined;
 
 	/** Watches the process from now on: CPU, memory, event loop, garbage collection. */
 	constructor() {
-		for (const {name, type, help, samples} of FIGURES) {
+		this.#ofNode = this.#registryOf(FIGURES.filter(figure => !OF_THE_OVERLAY.includes(figure)));
+		this.#ofOverlay = this.#registryOf(OF_THE_OVERLAY);
+		// The statistics of the lag need a timer that wakes the process a hundred times a second: its period counts as lag. It can't be
+		// turned off, only made rare. `nodejs_eventloop_lag_seconds` is measured without it.
+		collectDefaultMetrics({register: this.#ofNode, eventLoopMonitoringPrecision: DAY_MS});
+		for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
+			this.#ofNode.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`);
+	}
+
+	#registryOf(figures: readonly Figure[]): Registry {
+		const registry = new Registry();
+		for (const {name, type, help, samples} of figures) {
 			// The registry asks its metrics for nothing but this. Its own classes keep values; ours are kept elsewhere.
 			const metric = {
 				name,
 				get: () => ({name, type, help, values: this.#moment === undefined ? [] : samples(this.#moment)}),
 			};
-			this.#registry.registerMetric(metric as unknown as Gauge);
+			registry.registerMetric(metric as unknown as Gauge);
 		}
-		// At its default of 10 ms this alone wakes the process a hundred times a second.
-		collectDefaultMetrics({register: this.#registry, eventLoopMonitoringPrecision: 1000});
+		return registry;
 	}
 
 	/** @returns text in the Prometheus exposition format, version 0.0.4 */
 	async text(moment: Moment): Promise<string> {
 		this.#moment = moment;
-		return this.#registry.metrics();
+		const source = JSON.stringify([moment.fuse, moment.tallied, [...moment.refusals]]);
+		if (this.#overlay?.source !== source) this.#overlay = {source, text: this.#ofOverlay.metrics()};
+		return (await Promise.all([this.#ofNode.metrics(), this.#overlay.text])).join('\n');
 	}
 }

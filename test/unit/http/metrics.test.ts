@@ -105,6 +105,27 @@ test('the text has a line for each sample', t => {
 	t.true(TYPES.has('nodejs_eventloop_lag_seconds'));
 });
 
+test('no lag of the event loop is given that is only the period of a timer', t => {
+	t.notRegex(text, /^nodejs_eventloop_lag_(?!seconds)/m);
+});
+
+test('each text has the figures of its own moment', async t => {
+	const metrics = new Metrics();
+	const changes: ReadonlyArray<Partial<Moment>> = [
+		{},
+		{fuse: {...MOMENT.fuse, handles: 4711}},
+		{tallied: []},
+		{refusals: new Map([['changing', 12]])},
+		{journal: {...MOMENT.journal, waiting: 13}},
+	];
+	const ours = (all: string): readonly string[] => all.split('\n').filter(line => line.startsWith('hekafs_'));
+	let moment = MOMENT;
+	for (const change of changes) {
+		moment = {...moment, ...change};
+		t.deepEqual(ours(await metrics.text(moment)), ours(await new Metrics().text(moment)));
+	}
+});
+
 test('every line of the text is in the exposition format', t => {
 	const sample = /^[a-z_0-9]+(\{([a-z_]+="[^"\n]*",?)+\})? (-?[0-9.e+-]+|nan|\+inf)$/i;
 	for (const line of text.split('\n'))
