@@ -20,6 +20,7 @@ const REFUSED = 4;
 const PAUSED = 5;
 /** Workers that read from the device, or deal with a request. */
 const BUSY = 6;
+const USED_SLOTS = 7;
 const HEADER_CELLS = 16;
 
 /** Cells of one worker's slot. The state word is a sequence number times 4 plus one of the codes below. */
@@ -167,6 +168,11 @@ export class Control {
 		Atomics.add(this.#cells, REFUSED, 1);
 	}
 
+	/** No worker has ever had this slot or a later one. Most sessions use a few of 128, and are looked at every second. */
+	get usedSlots(): number {
+		return Atomics.load(this.#cells, USED_SLOTS);
+	}
+
 	#slot(slot: number): number {
 		return Control.#slots + slot * SLOT_CELLS;
 	}
@@ -223,6 +229,7 @@ export class Control {
 
 	/** Main thread: a slot gets a new worker. */
 	prepare(slot: number): void {
+		if (slot >= this.usedSlots) Atomics.store(this.#cells, USED_SLOTS, slot + 1);
 		Atomics.store(this.#cells, this.#slot(slot) + LIFE, STARTING);
 		Atomics.add(this.#cells, LIVE, 1);
 	}
@@ -387,7 +394,7 @@ export class Control {
 	totals(): {readonly requests: number; readonly inFlight: number} {
 		let requests = 0;
 		let inFlight = 0;
-		for (let slot = 0; slot < this.maxWorkers; slot++) {
+		for (let slot = this.usedSlots - 1; slot >= 0; slot--) {
 			requests += this.#cells[this.#slot(slot) + REQUESTS]!;
 			if ((Atomics.load(this.#cells, this.#slot(slot) + STATE) & CODE_MASK) !== IDLE) inFlight++;
 		}

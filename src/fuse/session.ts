@@ -296,7 +296,7 @@ class FuseSession implements Session {
 	}
 
 	tallied(): readonly Tallied[] {
-		return addUp(this.#tally);
+		return addUp(this.#tally, this.#control.usedSlots);
 	}
 
 	async leave(limitMs: number): Promise<LeftSession | undefined> {

@@ -78,11 +78,15 @@ export interface Tallied {
 	readonly durationsMs: number;
 }
 
-/** Adds all parts up. @returns the opcodes that there was anything of */
-export const addUp = (buffer: SharedArrayBuffer): readonly Tallied[] => {
+/**
+ * Adds the parts up.
+ * @param slots how many workers' parts were used; by default all
+ * @returns the opcodes that there was anything of
+ */
+export const addUp = (buffer: SharedArrayBuffer, slots = Infinity): readonly Tallied[] => {
 	const cells = new Float64Array(buffer);
-	const sums = new Float64Array(PART);
-	for (let part = 0; part < cells.length; part += PART)
+	const sums = cells.slice(-PART);
+	for (let part = 0; part < Math.min(cells.length - PART, slots * PART); part += PART)
 		for (let at = 0; at < PART; at++) sums[at]! += cells[part + at]!;
 	return Array.from({length: OPCODE_LIMIT}, (_, opcode) => {
 		const row = sums.subarray(opcode * ROW, (opcode + 1) * ROW);

@@ -115,7 +115,7 @@ export class Watchdog {
 		const beforeMs = this.#tickedAtMs;
 		const nowMs = control.now();
 		this.#tickedAtMs = nowMs;
-		for (let slot = 0; slot < control.maxWorkers; slot++) {
+		for (let slot = 0; slot < control.usedSlots; slot++) {
 			const request = control.inFlight(slot);
 			if (request === undefined || !this.#isOverdue(request.opcode, request.runningMs)) continue;
 			if (!control.claimAnswer(request)) continue;

@@ -46,3 +46,12 @@ test('whatever opcode and result come, the count stays inside the part', t => {
 	);
 	t.true(new Float64Array(buffer).subarray(new Float64Array(buffer).length / 2).every(cell => cell === 0));
 });
+
+test("of the workers' parts only the used ones are added up, and the main thread's always", t => {
+	const buffer = createTallyBuffer(4);
+	for (const slot of [0, 1, 4]) new Tally(buffer, slot).count(OPCODE.READ, 0);
+	t.deepEqual(
+		[0, 1, 2, 4].map(slots => addUp(buffer, slots)[0]!.results[0]),
+		[1, 2, 3, 3],
+	);
+});

@@ -54,6 +54,7 @@ const setUp = (workers = 3, idle = 0) => {
 
 test('an overdue request is answered ETIMEDOUT once, and its worker learns it', t => {
 	const {control, watchdog, answers, late} = setUp();
+	control.prepare(3);
 	control.begin(3, 11, 22, OPCODE.READ, 0);
 	watchdog.tick(1000);
 	t.deepEqual(answers, []);
