@@ -126,7 +126,7 @@ const DOT = Buffer.from('.');
 /** Three numbers of 32 bits: for content, attributes and names. */
 const CHANGELOG_BYTES = 12;
 /** After this time a directory is found by its name again: another one may have it. */
-const KEPT_MS = 3000;
+const KEPT_MS = 30_000;
 /** One for each node whose journal is followed would be too many. */
 const ASKED_MAX = 16;
 /** After so many names the directory of contents is listed again: most of them are of contents that were dropped since. */
@@ -312,7 +312,11 @@ export class BackingDirectory {
 		const denied: string[] = [];
 		const attributes = await this.#nowAt(path);
 		const readAll = async (): Promise<FileContent[] | null> => {
-			const names = await this.#remembered.get(path, attributes, async () => this.list(path));
+			const names = await this.#remembered.get(path, attributes, async () => {
+				// It may be another directory now.
+				this.#asked.delete(path);
+				return this.list(path);
+			});
 			if (names === null) return null;
 			const files: FileContent[] = [];
 			for (const name of names.filter(each => !each.startsWith('.')).slice(0, maxFiles)) {
@@ -333,7 +337,19 @@ export class BackingDirectory {
 		const {dir, base} = paths.parse(path);
 		const directory = await this.#askedIn(dir);
 		const isThere = directory !== undefined && (await this.#lookAnew(directory, base === '' ? '.' : base));
-		return isThere ? this.#attributes : undefined;
+		if (isThere) return this.#attributes;
+		this.#asked.delete(dir);
+		return undefined;
+	}
+
+	/** One of `states`, for a name of the machinery that is asked for every second: the directories above it are not looked up again. */
+	async stateAgain(path: string): Promise<StateOfFile | null> {
+		const {dir, base} = paths.parse(path);
+		const directory = await this.#askedIn(dir);
+		const state =
+			directory === undefined ? null : await unlessBroken(this.#stateIn(directory, Buffer.from(base)));
+		if (state === null) this.#asked.delete(dir);
+		return state;
 	}
 
 	/** Asks the servers for a name, which the kernel may know as it was a moment ago. @returns whether `#attributes` has its attributes */

@@ -83,8 +83,8 @@ export class JournalFollower {
 	async turn(isHurried = false): Promise<void> {
 		const files = this.#o.files();
 		if (files === undefined) return;
-		const [directory] = await files.states([JOURNAL_DIRECTORY]);
-		const written = directory == null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
+		const directory = await files.stateAgain(JOURNAL_DIRECTORY);
+		const written = directory === null ? undefined : `${directory.mtimeSec}.${directory.mtimeNsec}`;
 		if (isHurried && written === this.#written) return;
 		this.#quiet = this.#isCaughtUp && written === this.#written ? this.#quiet + 1 : 0;
 		const restTurns = Math.max(REST_TURNS, REST_TURNS_EACH * this.#positions.size);

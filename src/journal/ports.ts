@@ -15,6 +15,7 @@ export type JournalFiles = Pick<
 	| 'readAt'
 	| 'remove'
 	| 'removeIfSame'
+	| 'stateAgain'
 	| 'states'
 	| 'touch'
 	| 'writeAtomic'

@@ -102,6 +102,10 @@ export class MemoryJournal implements JournalFiles {
 		);
 	}
 
+	async stateAgain(path: string): Promise<FileState | null> {
+		return Promise.resolve(this.states_.get(path) ?? null);
+	}
+
 	async states(paths: readonly string[]): Promise<ReadonlyArray<FileState | null>> {
 		return Promise.resolve(paths.map(path => this.states_.get(path) ?? null));
 	}

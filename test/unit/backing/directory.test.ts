@@ -115,6 +115,31 @@ test('filesAgain: names and contents, without what is being written; a replaced 
 	t.deepEqual(await look(), ['b: in place']);
 });
 
+test('a directory that is asked again and again is not taken for the one that has its name now', async t => {
+	const root = await mkdtemp(join(tmpdir(), 'hekafs-exchanged-'));
+	t.teardown(async () => rm(root, {recursive: true, force: true}));
+	const make = async (directory: string, content: string): Promise<void> => {
+		await mkdir(join(root, directory));
+		await writeFile(join(root, directory, 'a'), content);
+	};
+	await make('moved', 'old');
+	await make('removed', 'old');
+	await delay(SETTLED_MS);
+	await using backing = openBacking({root});
+	const moved = async (): Promise<string> =>
+		String((await backing.call('filesAgain', ['moved', 99, 9, Infinity], T))?.[0]?.content);
+	const removed = async (): Promise<number | undefined> =>
+		(await backing.call('stateAgain', ['removed/a'], T))?.size;
+	t.deepEqual([await moved(), await removed()], ['old', 3]);
+	await rename(join(root, 'moved'), join(root, 'aside'));
+	await make('moved', 'newer');
+	t.is(await moved(), 'newer');
+	await rm(join(root, 'removed'), {recursive: true});
+	t.is(await removed(), undefined);
+	await make('removed', 'newer');
+	t.is(await removed(), 5);
+});
+
 test('filesAgain does not remember that a file was denied once', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-denied-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
