@@ -91,8 +91,8 @@ export class ScanPace {
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
 		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
-		const restMs = Math.min(LOOK_REST_MAX_MS, passMs * share);
-		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs * slowdown, restMs);
+		const restMs = Math.min(LOOK_REST_MAX_MS, Math.max(this.#lookEveryMs, passMs * share) * slowdown);
+		this.#nextLookMs = performance.now() + restMs;
 	}
 
 	/** The tree is too large. Each look reads up to the limit, so it is not repeated sooner than one that succeeds. */

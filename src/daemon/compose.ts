@@ -209,7 +209,7 @@ const build = (
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
 		// What nobody has used yet may have to give way to another filesystem.
 		quiet: () => loop.isCalm && !loop.isUnused,
-		paceOf: everyMs => node.paceOf(everyMs),
+		paceOf: everyMs => node.paceOf(everyMs, 'the cluster'),
 		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'somebody') : undefined),
 	});
 	const gluster = glusterOf(config, self, discovery, () => node.state?.brick?.port);

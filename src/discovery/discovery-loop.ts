@@ -47,7 +47,7 @@ const MEMBERS_MS = 10_000;
 const MEMBERS_QUIET_MS = 300_000;
 
 /** Members' addresses are looked up the more seldom the more there are. One that is out of date only counts against the limit of strangers' connections. */
-const RESOLVE_PER_NAME_MS = 2500;
+const RESOLVE_PER_NAME_MS = 7500;
 
 /** More than a cluster has nodes. */
 const ROUNDS_APART = 1 << 16;

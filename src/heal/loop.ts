@@ -64,6 +64,8 @@ export class Loop {
 	#again = false;
 	#stopping = false;
 	#retryAtMs = 0;
+	/** When the last look began; -Infinity: the next turn is to look in any case. */
+	#lookedAtMs = -Infinity;
 	#brickMissed = false;
 	/**
 	 * Whether this node has followed a change by itself, has no locks, and has not been used since. A count of its own would only repeat
@@ -156,6 +158,11 @@ export class Loop {
 
 	/** Makes the next turn come soon; never acts from within the caller. */
 	nudge(): void {
+		this.#lookedAtMs = -Infinity;
+		this.#takeTurn();
+	}
+
+	#takeTurn(): void {
 		if (this.#stopping) return;
 		if (this.#turning !== undefined) {
 			this.#again = true;
@@ -169,8 +176,11 @@ export class Loop {
 			this.#again = false;
 			const {node} = this.#options;
 			// A node that defers looks at nothing, and has to notice its first user soon.
-			const restMs = this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS) : TURN_MS;
-			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () => this.nudge());
+			const restMs =
+				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
+			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
+				again ? this.nudge() : this.#takeTurn(),
+			);
 		});
 	}
 
@@ -262,6 +272,14 @@ export class Loop {
 		return givesWayTo(sets, node.state!.filesystemId);
 	}
 
+	/** A config server takes each turn, for its brick. Without users it looks through its mount as seldom as an idle node. */
+	get #isLookRecent(): boolean {
+		const {node} = this.#options;
+		if (node.state?.brick == null || node.look?.kind !== 'seen' || !this.isCalm) return false;
+		const restMs = node.paceOf(CALM_TURN_MS);
+		return restMs > CALM_TURN_MS && node.ports.now() - this.#lookedAtMs < restMs - CALM_TURN_MS / 2;
+	}
+
 	async #turn(): Promise<void> {
 		const {node} = this.#options;
 		if (node.switching.isDeferred) {
@@ -272,7 +290,10 @@ export class Loop {
 			node.resume();
 		}
 		const mount = node.current;
-		if (mount !== undefined) {
+		// The time for which writers wait for a mount that fails begins at most a turn before that is seen.
+		if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
+		else if (mount !== undefined) {
+			this.#lookedAtMs = node.ports.now();
 			const look = await lookThrough(mount, node.paceOf(MARKERS_KEPT_MS));
 			debug('generation %d: %s', mount.generation, look.kind);
 			// Another generation may have come into use meanwhile: the answer of an older one is dropped (I6).

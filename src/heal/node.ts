@@ -22,6 +22,8 @@ import {type Look} from './look.ts';
 import {type StateStore} from './node-state-store.ts';
 import {Switching} from './switching.ts';
 
+type Needs = 'own users' | 'the cluster';
+
 export interface Ports extends Clock {
 	readonly gate: Gate;
 	readonly stateStore: StateStore;
@@ -119,21 +121,29 @@ export class Node {
 	 * all nodes rely on it.
 	 */
 	get isIdle(): boolean {
+		return this.state?.brick == null && this.#hasNoUsers;
+	}
+
+	get #hasNoUsers(): boolean {
 		const {overlay, isListening} = this.ports;
-		return this.state?.brick == null && overlay.idleForMs() >= IDLE_AFTER_MS && isListening?.() !== true;
+		return overlay.idleForMs() >= IDLE_AFTER_MS && isListening?.() !== true;
 	}
 
 	/**
 	 * How often background work is to be done.
-	 * @param everyMs the same on a node that is not idle
+	 * @param everyMs the same on a node that is in use
+	 * @param needs who needs the work. A config server keeps its pace for the cluster, and in everything while it is not healthy.
 	 */
-	paceOf(everyMs: number): number {
-		return this.isIdle ? everyMs * IDLE_FACTOR : everyMs;
+	paceOf(everyMs: number, needs: Needs = 'own users'): number {
+		const {gate} = this.ports;
+		const maySlow =
+			this.state?.brick == null || (needs === 'own users' && gate.state === 'open' && !gate.view().degraded);
+		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
 	}
 
-	/** A pace for `repeat` that is slower while this node is idle. */
-	paced(pace: Pace): () => Pace {
-		return () => ({...pace, everyMs: this.paceOf(pace.everyMs)});
+	/** `paceOf` for `repeat`. */
+	paced(pace: Pace, needs?: Needs): () => Pace {
+		return () => ({...pace, everyMs: this.paceOf(pace.everyMs, needs)});
 	}
 
 	/** For how long the mount in use has not answered at all, in ms. */

@@ -34,7 +34,7 @@ export class DeadChanges {
 	}
 
 	start(): void {
-		this.#end = repeat(this.#node.paced(TURNS), async () => (this.#turning = this.#turn()));
+		this.#end = repeat(this.#node.paced(TURNS, 'the cluster'), async () => (this.#turning = this.#turn()));
 	}
 
 	async stop(): Promise<void> {

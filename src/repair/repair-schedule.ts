@@ -76,7 +76,7 @@ export class RepairSchedule {
 		path.join(this.#o.mountpoint, pathText(Buffer.from(file, 'latin1')));
 
 	start(): void {
-		this.#end = repeat(this.#o.node.paced(TURNS), async () => this.#turn());
+		this.#end = repeat(this.#o.node.paced(TURNS, 'the cluster'), async () => this.#turn());
 	}
 
 	get quarantine(): Quarantine {

@@ -29,7 +29,8 @@ test('a quick look counts only while the tree has not grown much since', t => {
 	t.is(restS(400, 50, {ms: 40, files: 1}), 500);
 });
 
-test('an idle node compares a small tree more seldom, and a large one as seldom as ever', t => {
+test('an idle node compares its tree more seldom, and still once an hour', t => {
 	t.is(restS(5, 4, undefined, 3), 30);
-	t.is(restS(2000, 50, undefined, 3), 2500);
+	t.is(restS(200, 50, undefined, 3), 750);
+	t.is(restS(2000, 50, undefined, 3), 3600);
 });

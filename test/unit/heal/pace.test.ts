@@ -2,9 +2,10 @@
 import test from 'ava';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
-test('a node without a brick takes its time while nobody asks it for anything; a server never does', async t => {
+test('a node takes its time while nobody asks it for anything; a server not with what the cluster needs', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1]});
 	await run.rest();
+	await run.pass(60_000);
 	const paceOf = (number: number, idleForMs: number): number => {
 		const {node} = run.cluster.daemon(number);
 		Object.assign(node.ports.overlay, {idleForMs: () => idleForMs});
@@ -12,9 +13,37 @@ test('a node without a brick takes its time while nobody asks it for anything; a
 	};
 	t.is(paceOf(2, 60_000), 3000);
 	t.is(paceOf(2, 10_000), 1000, 'a health check each ten seconds');
-	t.is(paceOf(1, 60_000), 1000);
+	t.is(paceOf(1, 60_000), 3000);
+	t.is(run.cluster.daemon(1).node.paceOf(1000, 'the cluster'), 1000);
+	t.is(run.cluster.daemon(2).node.paceOf(1000, 'the cluster'), 1000, 'it was used ten seconds ago');
 	Object.assign(run.cluster.daemon(2).node.ports, {isListening: () => true});
 	t.is(paceOf(2, 60_000), 1000, 'a watcher or a hook waits for changes');
+});
+
+test('a config server without users looks at its brick at each turn, and through its mount at every third', async t => {
+	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
+	await run.rest();
+	await run.pass(60_000);
+	/** The simulation gives users to the first node only. */
+	const counts = [1, 2].map(number => {
+		const {ports, current} = run.cluster.daemon(number).node;
+		const count = {brick: 0, mount: 0};
+		const [running, up] = [ports.bricks.running.bind(ports.bricks), current!.up.bind(current)];
+		ports.bricks.running = async (...args) => (count.brick++, running(...args));
+		Object.assign(current!, {up: async () => (count.mount++, up())});
+		// Each round of the simulation's discovery would make it look.
+		run.cluster.daemon(number).loop.learnt = () => undefined;
+		return count;
+	});
+	await run.pass(60_000);
+	t.deepEqual(
+		counts.map(({brick, mount}) => Math.round(brick / mount)),
+		[1, 3],
+	);
+	t.true(Math.abs(counts[0]!.brick - counts[1]!.brick) <= 1);
+	const {node} = run.cluster.daemon(2);
+	node.ports.gate.set({...node.ports.gate.view(), degraded: true});
+	t.is(node.paceOf(1000), 1000, 'not while something is wrong');
 });
 
 test('no node counts heals while the indices of all config servers are empty', async t => {
