@@ -25,8 +25,7 @@ import {Anchorage} from './anchorage.ts';
 import {compose} from './compose.ts';
 import {logToStderr} from './log-line.ts';
 import {nameProcess} from './process-name.ts';
-import {Renewal} from './renewal.ts';
-import {mayHandOver, stampOfTls} from './restart.ts';
+import {mayHandOver, Renewal, stampOfTls} from './renewal.ts';
 import {STOP_DEADLINE_MS} from './stop-parts.ts';
 import {ownCommand, takeLeft} from './successor.ts';
 

@@ -1,4 +1,5 @@
 /** A worker thread asks the main thread to validate a file's new content, waits for the answer, and reports what became of the content. */
+import {type Notifier} from '../fuse/notifier.ts';
 import {ERRNO} from '../posix/errno.ts';
 
 /** A file's new content, to be validated. */
@@ -94,5 +95,47 @@ export class Asking {
 		this.#post(message(cell));
 		Atomics.wait(cells, 0, WAITING, waitMs);
 		return Atomics.load(cells, 0);
+	}
+}
+
+// The main thread's side: passes new content to the validators, and makes the kernel drop changed files and names.
+
+/** Decides whether new content is accepted; implemented in src/plugins/. */
+export interface Validation {
+	/** The files that are looked at from the first request on, as `Overlay.validate` takes them. */
+	readonly patterns: readonly string[];
+	/** @returns whether the content is accepted, within seconds; never rejects */
+	check(request: CommitRequest): Promise<boolean>;
+	/** The file has the content written through the handle, which may have been refused before. */
+	committed(fh: number): void;
+	/** The refused content of the handle was dropped. */
+	dropped(fh: number): void;
+}
+
+export class ValidationDesk {
+	readonly #validation: Validation;
+	#notifier: Notifier | undefined;
+
+	constructor(validation: Validation) {
+		this.#validation = validation;
+	}
+
+	/** To be called once the filesystem is mounted. */
+	notifyBy(notifier: Notifier): void {
+		this.#notifier = notifier;
+	}
+
+	take(message: ValidationMessage): void {
+		if (message.kind === 'check')
+			void this.#validation.check(message.request).then(accepted => answer(message.cell, accepted));
+		else if (message.kind !== 'dropped') {
+			if (message.kind === 'committed') this.#validation.committed(message.fh);
+			const dropped = this.#notifier?.invalInode(message.nodeid, 0n, 0n) ?? Promise.resolve(false);
+			void dropped.then(() => answer(message.cell, true));
+		} else {
+			this.#validation.dropped(message.fh);
+			if (message.removed !== undefined)
+				void this.#notifier?.invalEntry(message.removed.parent, message.removed.name);
+		}
 	}
 }

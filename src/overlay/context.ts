@@ -2,7 +2,7 @@
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
-import {Absentees} from './absentees.ts';
+import {Absentees} from './noted-names.ts';
 import {type Bindings} from './bindings.ts';
 import {type BrickConnections} from './brick-connections.ts';
 import {type CurrentRoot} from './current-root.ts';
@@ -15,8 +15,7 @@ import {newIdentity, readIdentity} from './identity.ts';
 import {NAME_MAX, ROOT_NODE} from './inode-layout.ts';
 import {type InodeTable} from './inode-table.ts';
 import {type KeptPages} from './kept-pages.ts';
-import {listAhead} from './list-ahead.ts';
-import {type Listings} from './listings.ts';
+import {listAhead, type Listings} from './listings.ts';
 import {type LateOpens} from './late-opens.ts';
 import {type LeftNames} from './left-names.ts';
 import {type MemoryOpens} from './memory-opens.ts';

@@ -4,40 +4,46 @@ import {OPCODE} from '../fuse/wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
-import {AskedNames} from './asked-names.ts';
 import {Asking, type ValidationMessage} from './asking.ts';
 import {Bindings} from './bindings.ts';
 import {BrickConnections} from './brick-connections.ts';
 import {Committing} from './committing.ts';
-import {copyOperations} from './copy-operations.ts';
-import {CopyView} from './copy-view.ts';
 import {type CacheTimes, Context, isVirtualName} from './context.ts';
+import {copyOperations, withCopy} from './copy-operations.ts';
+import {CopyView} from './copy-view.ts';
+import {type CurrentRoot} from './current-root.ts';
 import {type Freshness} from './freshness.ts';
 import {Guard} from './guard.ts';
 import {ROOT_NODE} from './inode-layout.ts';
 import {MemoryOpens} from './memory-opens.ts';
 import {alwaysMutates} from './mutating.ts';
+import {NewLocks} from './new-locks.ts';
 import {Nodes} from './nodes.ts';
-import {attributeOperations} from './passthrough-attributes.ts';
+import {AskedNames} from './noted-names.ts';
+import {attributeOperations, xattrOperations} from './passthrough-attributes.ts';
 import {dataOperations} from './passthrough-data.ts';
 import {directoryOperations} from './passthrough-directories.ts';
 import {fileOperations} from './passthrough-files.ts';
 import {lockOperations} from './passthrough-locks.ts';
 import {nameOperations} from './passthrough-names.ts';
-import {xattrOperations} from './passthrough-xattr.ts';
-import {NewLocks} from './new-locks.ts';
 import {Recorder} from './recorder.ts';
-import {withRenameFlags} from './rename-flags.ts';
 import {type ControlWord, isVirtualNode} from './sentinels.ts';
 import {type Tables} from './shared-state.ts';
 import {Sources} from './sources.ts';
-import {VirtualFiles} from './virtual-files.ts';
-import {withValidation} from './with-validation.ts';
-import {withVersions} from './with-versions.ts';
+import {withVersions} from './version-table.ts';
+import {VirtualFiles, withVirtual} from './virtual-files.ts';
 import {withChanges} from './with-changes.ts';
-import {withCopy} from './with-copy.ts';
 import {withEcho} from './with-echo.ts';
-import {withVirtual} from './with-virtual.ts';
+import {withValidation} from './with-validation.ts';
+
+// Refuses flags of renameat2(2) on GlusterFS, which supports none. mv(1) tries RENAME_NOREPLACE first for each new name, then renames
+// without it. That try changes nothing: it is refused before a validator runs, and leaves no record of a failure.
+
+export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
+	...ops,
+	rename: (caller, parent, name, newParent, newName, flags) =>
+		flags !== 0 && root.isFuse ? -ERRNO.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
+});
 
 export interface FilesystemOptions {
 	readonly tables: Tables;

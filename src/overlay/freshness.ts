@@ -25,7 +25,7 @@ const NOTES = 8192;
 
 /**
  * A negative dentry can't be dropped without waiting for its directory, so a lock waits until it has expired. The kernel therefore gets one
- * for a short time only, not within ABSENT_PAUSE_MS of a lock, and only for names that are looked up again and again (absentees.ts).
+ * for a short time only, not within ABSENT_PAUSE_MS of a lock, and only for names that are looked up again and again (noted-names.ts).
  */
 const ABSENT_MS = 50;
 /** From the note to the expiry by the kernel's clock, whose ticks may be 10 ms. */

@@ -1,16 +1,26 @@
 /** Open handles, shared by all threads: number -> descriptor, generation and node. Pins keep a descriptor open during a call. */
+import {O} from '../posix/files.ts';
+import {msSince, steadyMs} from '../steady-clock.ts';
 import {
 	BLOCK,
 	BUCKETS,
 	DESCRIPTOR,
 	FREE_HEAD,
 	GENERATION,
+	type Handle,
+	HANDLE_KINDS,
+	type HandleBuffers,
+	hasOwner,
 	KIND,
 	LENGTH,
 	LOCK,
+	type NewHandle,
 	NEXT,
 	NODE,
+	openHandlesOf,
+	parkHandle,
 	PINS,
+	readHandle,
 	SEQUENCE,
 	SLOT_BITS,
 	SLOT_MASK,
@@ -18,23 +28,14 @@ import {
 	STATE_CLOSING,
 	STATE_FREE,
 	STATE_OPEN,
+	unparkHandle,
 	UNTOUCHED,
 	USED,
 	WORDS,
-	HANDLE_KINDS,
-	hasOwner,
-	openHandlesOf,
-	parkHandle,
-	readHandle,
-	unparkHandle,
 	writeHandle,
-	type Handle,
-	type HandleBuffers,
-	type NewHandle,
 } from './handle-layout.ts';
 import {SharedLock} from './shared-lock.ts';
 import {Slab} from './slab.ts';
-import {msSince, steadyMs} from '../steady-clock.ts';
 
 const ROOT_HANDLES = 1024;
 
@@ -311,5 +312,29 @@ export class HandleTable {
 		cells[FREE_HEAD] = slot;
 		Atomics.sub(cells, USED, 1);
 		return cells[at + DESCRIPTOR]!;
+	}
+}
+
+// The open handles that may write to a file, from the shared table of handles.
+
+export class HandleWriters {
+	readonly #cells: Int32Array;
+	readonly #lock: SharedLock;
+	readonly #buckets: number;
+
+	constructor(buffers: HandleBuffers) {
+		this.#cells = new Int32Array(buffers.handles);
+		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#buckets = ((this.#cells.length - BUCKETS) / WORDS) * WORDS;
+	}
+
+	/** @returns the node's handles that were opened for writing */
+	of(nodeid: number): number[] {
+		return this.#lock.run(() =>
+			openHandlesOf(this.#cells, this.#buckets, nodeid, 'file')
+				.map(at => readHandle(this.#cells, at))
+				.filter(({flags}) => (flags & O.ACCMODE) !== O.RDONLY)
+				.map(({fh}) => fh),
+		);
 	}
 }

@@ -1,16 +1,20 @@
 /** The inodes that the kernel knows: node number <-> inode of the backing and its last known name; shared by all threads. */
+import {msSince} from '../steady-clock.ts';
 import {type Identity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
+	addLookups,
 	BIRTH,
 	CHILDREN,
+	type Dentry,
 	FIRST_NODE,
-	FLAGS,
 	FLAG_DISCARDED,
 	FLAG_HASHED,
 	FLAG_USED,
+	FLAGS,
 	FREE_HEAD,
 	INO_HIGH,
 	INO_LOW,
+	type InodeBuffers,
 	LOCK,
 	LOOKUPS_HIGH,
 	LOOKUPS_LOW,
@@ -27,11 +31,7 @@ import {
 	USED,
 	WORDS,
 	WORDS_WITH_BUCKET,
-	addLookups,
-	type InodeBuffers,
-	type Dentry,
 } from './inode-layout.ts';
-import {msSince} from '../steady-clock.ts';
 import {SharedLock} from './shared-lock.ts';
 import {Slab} from './slab.ts';
 
@@ -444,3 +444,28 @@ export class InodeTable {
 		return freed;
 	}
 }
+
+// Derives paths from the inode table.
+
+/** PATH_MAX / 2: no path is deeper. */
+const DEPTH_MAX = 2048;
+const SLASH = Buffer.from('/');
+
+/** A file: the node itself, or `name` in the directory `nodeid`. */
+export interface Where {
+	readonly nodeid: number;
+	readonly name?: Buffer;
+}
+
+/** @returns the path from the root, without a leading slash; null when it is unknown, or the file has no name */
+export const pathOf = (inodes: InodeTable, {nodeid, name}: Where): Buffer | null => {
+	const parts: Buffer[] = name === undefined ? [] : [name];
+	let depth = 0;
+	for (let at = nodeid; at !== ROOT_NODE; depth++) {
+		const place = inodes.placeOf(at);
+		if (place === undefined || depth === DEPTH_MAX) return null;
+		parts.unshift(place.name);
+		at = place.parent;
+	}
+	return Buffer.concat(parts.flatMap((part, i) => (i === 0 ? [part] : [SLASH, part])));
+};

@@ -5,15 +5,13 @@ import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
 import {CommitRules} from './commit-rules.ts';
 import {CurrentRoot} from './current-root.ts';
 import {usedHandleBytes} from './handle-layout.ts';
-import {recordsOf, renumber} from './handle-records.ts';
+import {type LeftOverlay, otherRecords, recordsOf, renumber} from './left-overlay.ts';
 import {ROOT_NODE, usedNodeBytes} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
 import {JournalRing, usedRingBytes} from './journal-ring.ts';
-import {type LeftOverlay, otherRecords} from './left-overlay.ts';
 import {type SharedState} from './shared-state.ts';
 import {usedSlabBytes} from './slab.ts';
-import {stagedRecordsOf, withStagedDescriptors} from './staging-records.ts';
-import {StagingTable} from './staging-table.ts';
+import {stagedRecordsOf, StagingTable, withStagedDescriptors} from './staging-table.ts';
 
 /** The tables that the next process needs. */
 const TABLES = [

@@ -2,10 +2,10 @@
 import {readdirSync} from 'node:fs';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring, EMPTY_PATH, type CString} from '../posix/libc.ts';
+import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {type AskedNames} from './asked-names.ts';
+import {type AskedNames} from './noted-names.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './directory-cache.ts';
 import {type Freshness} from './freshness.ts';
 import {type HandleTable} from './handle-table.ts';

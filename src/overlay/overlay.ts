@@ -1,38 +1,157 @@
 /** The main thread's side of the overlay: mounts it, switches generations, publishes sentinels, unmounts it. */
-import createDebug from 'debug';
+import {readFileSync} from 'node:fs';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
-import {resolveMountpoint} from '../fuse/device.ts';
-import {mountSession, type Session} from '../fuse/session.ts';
+import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
+import {resolveMountpoint} from '../fuse/device.ts';
+import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {isValidationMessage} from './asking.ts';
-import {AttributeDrops} from './attribute-drops.ts';
-import {copyGeneration, copyOf} from './copy-generation.ts';
+import {isValidationMessage, type Validation, ValidationDesk} from './asking.ts';
+import {type CacheTimes} from './context.ts';
 import {rootOfCopy} from './copy-view.ts';
-import {type CurrentRoot} from './current-root.ts';
-import {deadlinesByOpcode} from './deadlines.ts';
+import {copyGeneration, copyOf, type CurrentRoot} from './current-root.ts';
+import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
+import {DIRECTORIES_MAX} from './directory-cache.ts';
 import {noteNameMade} from './freshness.ts';
-import {GenerationRoot} from './generation-root.ts';
-import {handlesMax} from './handles-max.ts';
+import {GenerationRoot, NextRoot} from './generation-root.ts';
+import {HANDLES_MAX} from './handle-layout.ts';
 import {S_IFDIR} from './identity.ts';
 import {ROOT_NODE} from './inode-layout.ts';
+import {pathOf} from './inode-table.ts';
 import {type JournalRing} from './journal-ring.ts';
 import {type OverlayPlaces, placesOfTables} from './killed-overlay.ts';
 import {fillTables, type LeftOverlay, recordsOfTables} from './left-overlay.ts';
-import {NextRoot} from './next-root.ts';
-import {cacheTimesOf, type OverlayOptions} from './overlay-options.ts';
-import {type OverlayStats} from './overlay-stats.ts';
-import {pathOf} from './path-of.ts';
 import {type LocksAre} from './root-protocol.ts';
 import {SENTINELS} from './sentinels.ts';
 import {createSharedState, openTables, type SharedState, type Tables} from './shared-state.ts';
-import {ValidationDesk} from './validation-desk.ts';
 import {type VersionTable} from './version-table.ts';
 import {VirtualPin} from './virtual-pin.ts';
 import {admitEcho} from './with-echo.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
+
+// Options of `mountOverlay`.
+
+export interface OverlayOptions {
+	/** What the hekafsd before has left; undefined: the filesystem is mounted anew. */
+	readonly left?: LeftOverlay | undefined;
+	readonly mountpoint: string;
+	readonly gateBuffer: SharedArrayBuffer;
+	/** How long a mutation waits while the gate is `switching`. */
+	readonly writeWaitMs: number;
+	/** After this time a request is answered with ETIMEDOUT. Waiting for a lock has no deadline. */
+	readonly deadlineMs: number;
+	/** For classes of requests that have a deadline of their own. */
+	readonly deadlines?: Deadlines;
+	readonly workers?: number;
+	/** Directory of this node's verified copies (src/copy/). Without it, no copy is served. */
+	readonly copyDirectory?: string;
+	/** How long the kernel may cache attributes of the backing's files. Default 800. */
+	readonly attrTimeoutMs?: number;
+	/** How long the kernel may cache dentries of the backing's files. Default 800. */
+	readonly entryTimeoutMs?: number;
+	/** The number of the last change before this run; the journal counts on from it. Default 0. */
+	readonly journalFrom?: number;
+	/** Validates new content of files; see `Overlay.validate`. Without it, nothing is validated. */
+	readonly validation?: Validation;
+	/** Called with each word that root writes to `.hekafs/control`. */
+	readonly onControl: (word: string) => void;
+	/** Called when a request has found the mount without a server, or dead. */
+	readonly onCutOff?: () => void;
+	/** Called with a sentence for the log: a bug, a dead thread, a lost lock. */
+	readonly onProblem?: (problem: string) => void;
+}
+
+const DEFAULT_CACHE_MS = 800;
+
+/** The cache times from the options, or the defaults. */
+const cacheTimesOf = ({
+	attrTimeoutMs = DEFAULT_CACHE_MS,
+	entryTimeoutMs = DEFAULT_CACHE_MS,
+}: OverlayOptions): CacheTimes => ({attrTimeoutMs, entryTimeoutMs});
+
+// Figures of the overlay.
+
+interface OverlayStats extends SessionStats {
+	/** 0: no backing. */
+	readonly generation: number;
+	/** Inodes that the kernel references, and the directories above them. */
+	readonly nodes: number;
+	readonly names: number;
+	/** Open handles, including those for POSIX locks. */
+	readonly handles: number;
+	/** Whether any handle may hold a lock. */
+	readonly locked: boolean;
+	/** How many generations have become current. */
+	readonly switches: number;
+}
+
+// The limit of open handles: each takes a descriptor of the process.
+
+const DEFAULT_DESCRIPTORS = 1024;
+/** Descriptors for cached directories, sockets, logs, the device, and short-lived ones of the workers. */
+const RESERVED_DESCRIPTORS = DIRECTORIES_MAX + 512;
+const HANDLES_MIN = 256;
+
+/** The soft limit of open descriptors, which Node.js raises to the hard one when it starts. */
+const descriptorLimit = (): number => {
+	const limits = readFileSync('/proc/self/limits', 'latin1');
+	const soft = /^Max open files\s+(\d+)/m.exec(limits)?.[1];
+	return soft === undefined ? DEFAULT_DESCRIPTORS : Number(soft);
+};
+
+/** @returns most open handles at a time, by this process's limit of descriptors */
+const handlesMax = (): number =>
+	Math.min(HANDLES_MAX, Math.max(HANDLES_MIN, descriptorLimit() - RESERVED_DESCRIPTORS));
+
+// Makes the kernel drop the attributes of all files: of the root and the first files at once, of the others in later turns.
+
+/** Invalidations per turn of the event loop. */
+const AT_ONCE = 256;
+
+class AttributeDrops {
+	readonly #nodes: () => Generator<number>;
+	readonly #drop: (nodeid: number) => void;
+	#left: Generator<number> | undefined;
+
+	/** @param nodes all files that the kernel knows. @param drop drops the attributes of one; never blocks */
+	constructor(nodes: () => Generator<number>, drop: (nodeid: number) => void) {
+		this.#nodes = nodes;
+		this.#drop = drop;
+	}
+
+	/** Starts again with all files. */
+	start(): void {
+		const running = this.#left !== undefined;
+		this.#left = this.#nodes();
+		this.#some();
+		if (!running) this.#later();
+	}
+
+	stop(): void {
+		this.#left = undefined;
+	}
+
+	/** Lets other work run in between. */
+	#later(): void {
+		setImmediate(() => {
+			this.#some();
+			if (this.#left !== undefined) this.#later();
+		});
+	}
+
+	#some(): void {
+		for (let i = 0; i < AT_ONCE; i++) {
+			const next = this.#left?.next();
+			if (next === undefined || next.done === true) {
+				this.#left = undefined;
+				return;
+			}
+			this.#drop(next.value);
+		}
+	}
+}
 
 interface KnownFile {
 	/** Inode number in the backing, 16 hexadecimal digits. */

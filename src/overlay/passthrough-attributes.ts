@@ -1,4 +1,4 @@
-/** GETATTR, SETATTR, READLINK, STATFS on the backing. */
+/** GETATTR, SETATTR, READLINK, STATFS and extended attributes on the backing. */
 import {type Caller, type FilesystemOps, type SetAttr, type StatfsReply} from '../fuse/filesystem.ts';
 import {
 	fchmodat,
@@ -12,15 +12,35 @@ import {
 } from '../posix/attributes.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, ftruncate, O} from '../posix/files.ts';
-import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
+import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import {readlinkat} from '../posix/names.ts';
+import {getxattr, listxattr, removexattr, setxattr} from '../posix/xattr.ts';
 import {type Context} from './context.ts';
-import {repeatable} from './guard.ts';
+import {type Freshness} from './freshness.ts';
+import {isLost, repeatable} from './guard.ts';
 import {S_IFDIR, S_IFLNK} from './identity.ts';
 import {ROOT_NODE} from './inode-layout.ts';
-import {bringToDisk} from './on-disk.ts';
 import {pathOfDescriptor, reopen, statDescriptor, statKept} from './nodes.ts';
 import {dropSetIds} from './set-ids.ts';
+
+// Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).
+
+/** GF_XATTR_TRIGGER_SYNC: features/changelog stores no attribute, but writes a record synchronously. */
+const TRIGGER = cstring('glusterfs.geo-rep.trigger-sync');
+const ON = Buffer.from('1');
+
+/**
+ * Returns when all earlier changes are on the servers' disks. AFR blames a server that is lost meanwhile for this file. Does nothing on a
+ * local backing, which has fsync(2) for that.
+ * @param fd of a file or directory; other types lack the attribute
+ * @returns 0, or an error of `isLost`
+ */
+const bringToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
+	if (!isShared) return 0;
+	const result = setxattr(pathOfDescriptor(fd), TRIGGER, ON);
+	// ESTALE: a file without a name does not survive a power cut anyway.
+	return isLost(result) && result !== -ERRNO.ESTALE ? result : 0;
+};
 
 const setSize = (fd: number, size: bigint, writable: boolean): number => {
 	if (writable) return ftruncate(fd, size);
@@ -162,5 +182,96 @@ export const attributeOperations = (
 			guard.read(generation => nodes.withFile(nodeid, generation, fd => readlinkat(fd, EMPTY_PATH, into))),
 
 		statfs,
+	};
+};
+
+// Extended attributes of the backing, in the namespaces that belong to users.
+
+type XattrOperations = Pick<FilesystemOps, 'setxattr' | 'getxattr' | 'listxattr' | 'removexattr'>;
+
+const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
+
+/**
+ * `trusted.*`, `glusterfs.*` and the like control replication and healing in GlusterFS. The kernel's permission check would ignore
+ * `system.posix_acl_*` (no FUSE_POSIX_ACL). The overlay supports neither.
+ */
+const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
+
+/**
+ * The overlay stores neither of these, as a GlusterFS mount by default, and answers ENODATA from memory. The kernel asks for the first at each
+ * write; the mount is nosuid, so it would have no effect. `ls -l` asks for the second of each file.
+ */
+const NEVER_STORED = ['security.capability', 'security.selinux'].map(name => Buffer.from(name));
+const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.equals(each));
+
+/** Room for a list from the backing: XATTR_LIST_MAX, linux/limits.h. */
+const LIST_MAX = 65536;
+
+const isOurs = (name: Buffer): boolean =>
+	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix)) && !isNeverStored(name);
+
+/**
+ * Moves the users' attributes to the front of a list of NUL-terminated names.
+ * @returns how many bytes they take
+ */
+export const filterNames = (list: Buffer): number => {
+	let kept = 0;
+	for (let start = 0; start < list.length;) {
+		const end = list.indexOf(0, start);
+		if (end < 0) break;
+		if (isOurs(list.subarray(start, end))) {
+			list.copy(list, kept, start, end + 1);
+			kept += end + 1 - start;
+		}
+		start = end + 1;
+	}
+	return kept;
+};
+
+export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperations => {
+	const list = Buffer.alloc(LIST_MAX);
+	const changed = (fd: number, result: number): number => (result < 0 ? result : bringToDisk(freshness, fd));
+
+	return {
+		setxattr(_caller, nodeid, name, value, flags) {
+			if (!isOurs(name)) return -EOPNOTSUPP;
+			return guard.mutate(
+				generation =>
+					nodes.withFile(
+						nodeid,
+						generation,
+						fd => changed(fd, setxattr(pathOfDescriptor(fd), name, value, flags)),
+						true,
+					),
+				// With XATTR_CREATE or XATTR_REPLACE a repeated call may get another answer.
+				flags === 0 ? repeatable : undefined,
+			);
+		},
+
+		getxattr(_caller, nodeid, name, into) {
+			if (!isOurs(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
+			return guard.read(generation =>
+				nodes.withFile(nodeid, generation, fd => getxattr(pathOfDescriptor(fd), name, into)),
+			);
+		},
+
+		listxattr(_caller, nodeid, into) {
+			const result = guard.read(generation =>
+				nodes.withFile(nodeid, generation, fd => listxattr(pathOfDescriptor(fd), list)),
+			);
+			if (result <= 0) return result;
+			const size = filterNames(list.subarray(0, result));
+			if (into.length === 0) return size;
+			if (size > into.length) return -ERANGE;
+			list.copy(into, 0, 0, size);
+			return size;
+		},
+
+		removexattr(_caller, nodeid, name) {
+			if (!isOurs(name)) return -EOPNOTSUPP;
+			return guard.mutate(generation =>
+				nodes.withFile(nodeid, generation, fd => changed(fd, removexattr(pathOfDescriptor(fd), name)), true),
+			);
+		},
 	};
 };

@@ -9,13 +9,14 @@ import {ERRNO} from '../posix/errno.ts';
 import {close} from '../posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../posix/mount.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
+import {steadyMs} from '../steady-clock.ts';
 import {Bindings} from './bindings.ts';
 import {BrickConnections} from './brick-connections.ts';
 import {ROOT_NODE} from './inode-layout.ts';
 import {LockKeeper} from './lock-keeper.ts';
 import {NewLocks} from './new-locks.ts';
 import {Nodes, statDescriptor} from './nodes.ts';
-import {pathOf} from './path-of.ts';
+import {pathOf} from './inode-table.ts';
 import {
 	ASKED,
 	ENDED,
@@ -27,7 +28,6 @@ import {
 	SUPERSEDED,
 } from './root-protocol.ts';
 import {openTables} from './shared-state.ts';
-import {steadyMs} from '../steady-clock.ts';
 
 /**
  * How long a retired descriptor stays open for a thread that has just read its number. Deadlines are shorter, so that thread has long made

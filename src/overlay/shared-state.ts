@@ -1,5 +1,6 @@
 /** The memory that all threads of an overlay share, and the tables in it. */
 import {GateReader} from '../membership/gate.ts';
+import {ChangedRing, createChangedRing} from '../copy/changed-ring.ts';
 import {Board, createBoardBuffer} from './board.ts';
 import {createConnectionCells} from './brick-connections.ts';
 import {createRootCells, CurrentRoot} from './current-root.ts';
@@ -7,15 +8,13 @@ import {createDirectoryCells, DirectoryCache} from './directory-cache.ts';
 import {createFreshnessCells} from './freshness.ts';
 import {createEchoCells} from './with-echo.ts';
 import {createHandleCells} from './handle-layout.ts';
-import {HandleTable} from './handle-table.ts';
+import {HandleTable, HandleWriters} from './handle-table.ts';
 import {HeldLocks} from './held-locks.ts';
 import {createInodeCells, inodeNumbers} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
 import {CommitRules, createRulesBuffer} from './commit-rules.ts';
-import {HandleWriters} from './handle-writers.ts';
 import {createRingBuffer, JournalRing} from './journal-ring.ts';
 import {KeptPages} from './kept-pages.ts';
-import {ChangedRing, createChangedRing} from '../copy/changed-ring.ts';
 import {createListingCells, Listings} from './listings.ts';
 import {SENTINELS} from './sentinels.ts';
 import {createSlabBuffer} from './slab.ts';
@@ -23,9 +22,9 @@ import {createNotedNames} from './noted-names.ts';
 import {createStagingCells, StagingTable} from './staging-table.ts';
 import {LateOpens} from './late-opens.ts';
 import {createLeftCells, LeftNames} from './left-names.ts';
-import {createToldCells, ToldFiles} from './told-files.ts';
+import {createToldCells, ToldFiles} from './memory-opens.ts';
 import {createVersionBuffers, VersionTable} from './version-table.ts';
-import {createWriteCounts, WriteCounts} from './write-counts.ts';
+import {createWriteCounts, WriteCounts} from './recorder.ts';
 
 /** Inodes that the kernel may reference at a time; more give ENFILE. Untouched memory costs nothing. */
 const NODES_MAX = 1 << 20;

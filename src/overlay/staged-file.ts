@@ -2,26 +2,57 @@
 import {type SetAttr} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, ftruncate, lseek, memoryFile, pread, pwrite} from '../posix/files.ts';
-import {
-	APPENDING,
-	ATIME_NSEC,
-	ATIME_SEC,
-	CLEAN,
-	CONTENT,
-	CUT_FROM,
-	FLAG,
-	FLAGS,
-	GID,
-	LOG,
-	LOG_DONE,
-	LOG_SIZE,
-	MTIME_NSEC,
-	MTIME_SEC,
-	PID,
-	REFUSED,
-	UID,
-	VERSION,
-} from './staging-layout.ts';
+
+// The words of a slot of the staging table in shared memory.
+
+export const WORDS = 24;
+export const STATE = 0;
+export const FH = 1;
+export const LOCK = 2;
+/** Lock of the directory with the slot's number, not of the slot's handle. */
+export const DIRECTORY_LOCK = 3;
+/** From this word on, a slot is cleared when it is taken. */
+export const FLAGS = 4;
+/** Descriptor + 1 of the memfd with the content as the writer sees it; 0: nothing was written yet. */
+export const CONTENT = 5;
+/** Descriptor + 1 of the memfd with the log of changes. */
+export const LOG = 6;
+/** Bytes in the log, and how many of them the file has already. */
+const LOG_SIZE = 7;
+const LOG_DONE = 8;
+/** Counts the changes of the content. */
+const VERSION = 9;
+/** The version that the file has. */
+const CLEAN = 10;
+/** The version that was refused. */
+const REFUSED = 11;
+/** Ids of the last writer. */
+const UID = 12;
+const GID = 13;
+const PID = 14;
+/** While an append goes to the file: where its entry ends in the log. */
+const APPENDING = 15;
+/** Times that a user set after the last write: nanoseconds, and at ATIME_SEC and MTIME_SEC 64 bits of seconds. */
+const ATIME_NSEC = 16;
+const MTIME_NSEC = 17;
+const ATIME_SEC = 18;
+const MTIME_SEC = 20;
+/** 64 bits that tell the file's content when it was to be emptied from others. */
+const CUT_FROM = 22;
+
+export const STATE_NONE = 0;
+export const STATE_ARMED = 1;
+
+export const FLAG = {
+	/** The open made the file. */
+	created: 1,
+	/** The file was truncated to 0: the staged content is all of it. */
+	replaced: 2,
+	/** A user without CAP_FSETID has written. */
+	killSetIds: 4,
+	atime: 8,
+	mtime: 16,
+} as const;
 
 /** Size of the largest file that validators look at. */
 export const CONTENT_MAX_BYTES = 4 << 20;

@@ -12,7 +12,7 @@ import {
 } from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../posix/statx.ts';
-import {decodeEcho, type EchoKind, ECHO_KINDS, echoNameHash, type EchoWord} from './echo-words.ts';
+import {decodeEcho, ECHO_KINDS, type EchoKind, echoNameHash, type EchoWord} from './echo-words.ts';
 import {type Freshness} from './freshness.ts';
 import {HANDLES_MAX} from './handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from './identity.ts';
@@ -20,7 +20,7 @@ import {ROOT_NODE} from './inode-layout.ts';
 import {type InodeTable} from './inode-table.ts';
 import {opensForWriting} from './mutating.ts';
 import {isVirtualNode} from './sentinels.ts';
-import {type ToldFiles} from './told-files.ts';
+import {type ToldFiles} from './memory-opens.ts';
 
 const PID = 0;
 const KIND = 1;

@@ -10,14 +10,12 @@ import {type Node} from '../heal/node.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type PluginsReport} from '../membership/report.ts';
-import {type CommitRequest} from '../overlay/asking.ts';
+import {type CommitRequest, type Validation} from '../overlay/asking.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {type Validation} from '../overlay/validation-desk.ts';
 import {repeat, restAfter} from '../repeat.ts';
 import {lookAt} from './hook-schedule.ts';
 import {HookMemory, Hooks, HOOKS_FOLDER} from './hooks.ts';
-import {Rejections, rejectionText} from './rejections.ts';
-import {type FailurePolicy, Validators} from './validators.ts';
+import {type FailurePolicy, Rejections, rejectionText, Validators} from './validators.ts';
 
 /** How often hooks are checked for work. Looks at the tree because of the journal take no more than a twentieth of the time. */
 const ASKING = {everyMs: 100, share: 20, restMaxMs: 5000};

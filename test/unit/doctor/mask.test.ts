@@ -4,12 +4,12 @@ import {
 	maskJson,
 	maskLine,
 	maskLog,
+	type MaskOptions,
 	maskPlugins,
 	maskSecrets,
-	type MaskOptions,
 } from '../../../src/doctor/mask.ts';
 import {repairFailed} from '../../../src/repair/split-brain-repair.ts';
-import {rejectionText} from '../../../src/plugins/rejections.ts';
+import {rejectionText} from '../../../src/plugins/validators.ts';
 
 const OPTIONS: MaskOptions = {
 	secrets: ['the-secret'],

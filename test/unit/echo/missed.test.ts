@@ -1,7 +1,7 @@
 /** What is told of changes of which there are no records. */
 import test from 'ava';
 import {type Dirent} from '../../../src/backing/directory.ts';
-import {missedIn} from '../../../src/echo/missed.ts';
+import {missedIn} from '../../../src/echo/echo.ts';
 
 const SINCE_MS = 1_700_000_000_000;
 

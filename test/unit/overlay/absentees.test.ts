@@ -1,8 +1,14 @@
 /** Names that nothing had a moment ago. */
 import test from 'ava';
-import {ABSENT_KEPT_MS, Absentees, AGAIN_WITHIN_MS, SOUGHT_MS} from '../../../src/overlay/absentees.ts';
+import {
+	ABSENT_KEPT_MS,
+	Absentees,
+	AGAIN_WITHIN_MS,
+	createNotedNames,
+	type NameThere,
+	SOUGHT_MS,
+} from '../../../src/overlay/noted-names.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
-import {createNotedNames, type NameThere} from '../../../src/overlay/noted-names.ts';
 
 /** Between two looks. */
 const STEP_MS = SOUGHT_MS / 2;

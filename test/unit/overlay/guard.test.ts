@@ -2,8 +2,12 @@
 import test from 'ava';
 import {Gate, GATE_LEASE_MS, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
-import {COPY_SERVES, copyGeneration} from '../../../src/overlay/copy-generation.ts';
-import {createRootCells, CurrentRoot} from '../../../src/overlay/current-root.ts';
+import {
+	COPY_SERVES,
+	copyGeneration,
+	createRootCells,
+	CurrentRoot,
+} from '../../../src/overlay/current-root.ts';
 import {Guard, NOT_DONE, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';

@@ -2,8 +2,8 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/journal-ring.ts';
-import {createVersionBuffers, VersionTable, VERSIONS_MAX} from '../../../src/overlay/version-table.ts';
-import {createWriteCounts, WriteCounts} from '../../../src/overlay/write-counts.ts';
+import {createVersionBuffers, VERSIONS_MAX, VersionTable} from '../../../src/overlay/version-table.ts';
+import {createWriteCounts, WriteCounts} from '../../../src/overlay/recorder.ts';
 
 const RING_URL = new URL('../../../src/overlay/journal-ring.js', import.meta.url).href;
 

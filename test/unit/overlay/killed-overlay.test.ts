@@ -1,16 +1,16 @@
 /** What the next hekafsd finds in the memory of one that was killed. Here that is the memory of the test itself, through an anchor. */
-import test from 'ava';
 import {closeSync, existsSync, fstatSync, mkdtempSync, openSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
+import test from 'ava';
 import {createControlBuffer} from '../../../src/fuse/control.ts';
 import {placesOfSession} from '../../../src/fuse/killed-session.ts';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
 import {SLOT_BITS} from '../../../src/overlay/handle-layout.ts';
-import {fillHandles, recordsOf} from '../../../src/overlay/handle-records.ts';
-import {S_IFDIR, S_IFREG, type Identity} from '../../../src/overlay/identity.ts';
+import {fillHandles, recordsOf} from '../../../src/overlay/left-overlay.ts';
+import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/identity.ts';
 import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
 import {overlayOfKilled, placesOfTables} from '../../../src/overlay/killed-overlay.ts';
 import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';

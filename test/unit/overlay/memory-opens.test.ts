@@ -9,9 +9,8 @@ import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts'
 import {InodeTable} from '../../../src/overlay/inode-table.ts';
 import {KeptPages} from '../../../src/overlay/kept-pages.ts';
 import {LateOpens} from '../../../src/overlay/late-opens.ts';
-import {MemoryOpens} from '../../../src/overlay/memory-opens.ts';
+import {createToldCells, MemoryOpens, ToldFiles} from '../../../src/overlay/memory-opens.ts';
 import {createSlabBuffer} from '../../../src/overlay/slab.ts';
-import {createToldCells, ToldFiles} from '../../../src/overlay/told-files.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 

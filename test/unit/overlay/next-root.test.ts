@@ -3,7 +3,7 @@ import {setTimeout as sleep} from 'node:timers/promises';
 import {type Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
-import {NextRoot} from '../../../src/overlay/next-root.ts';
+import {NextRoot} from '../../../src/overlay/generation-root.ts';
 import {createSharedState} from '../../../src/overlay/shared-state.ts';
 
 const HANDLES = 64;

@@ -5,7 +5,7 @@ import test, {type ExecutionContext} from 'ava';
 import {type Caller, type DirSink} from '../../../src/fuse/filesystem.ts';
 import {type BindingParts, Bindings} from '../../../src/overlay/bindings.ts';
 import {type Context} from '../../../src/overlay/context.ts';
-import {copyGeneration, copyOf} from '../../../src/overlay/copy-generation.ts';
+import {copyGeneration, copyOf} from '../../../src/overlay/current-root.ts';
 import {copyOperations} from '../../../src/overlay/copy-operations.ts';
 import {CopyView} from '../../../src/overlay/copy-view.ts';
 import {createHandleCells} from '../../../src/overlay/handle-layout.ts';

@@ -1,7 +1,7 @@
 /** Over GlusterFS nobody hears of a rename with flags, which mv(1) tries first. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {withRenameFlags} from '../../../src/overlay/rename-flags.ts';
+import {withRenameFlags} from '../../../src/overlay/filesystem.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {RENAME} from '../../../src/posix/names.ts';
 

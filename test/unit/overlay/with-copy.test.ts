@@ -1,11 +1,14 @@
 /** Which operations the copy answers, and that a reading finds it when it becomes current meanwhile. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {copyGeneration, COPY_SERVES} from '../../../src/overlay/copy-generation.ts';
-import {type CopyOperations} from '../../../src/overlay/copy-operations.ts';
-import {createRootCells, CurrentRoot} from '../../../src/overlay/current-root.ts';
+import {
+	COPY_SERVES,
+	copyGeneration,
+	createRootCells,
+	CurrentRoot,
+} from '../../../src/overlay/current-root.ts';
+import {type CopyOperations, withCopy} from '../../../src/overlay/copy-operations.ts';
 import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
-import {withCopy} from '../../../src/overlay/with-copy.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {F} from '../../../src/posix/locks.ts';

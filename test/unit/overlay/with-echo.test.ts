@@ -6,7 +6,7 @@ import {S_IFREG} from '../../../src/overlay/identity.ts';
 import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/slab.ts';
-import {createToldCells, ToldFiles} from '../../../src/overlay/told-files.ts';
+import {createToldCells, ToldFiles} from '../../../src/overlay/memory-opens.ts';
 import {admitEcho, createEchoCells, withEcho} from '../../../src/overlay/with-echo.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';

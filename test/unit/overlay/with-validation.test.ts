@@ -12,16 +12,20 @@ import {CommitRules, createRulesBuffer} from '../../../src/overlay/commit-rules.
 import {Committing} from '../../../src/overlay/committing.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleCells} from '../../../src/overlay/handle-layout.ts';
-import {HandleTable} from '../../../src/overlay/handle-table.ts';
-import {HandleWriters} from '../../../src/overlay/handle-writers.ts';
+import {HandleTable, HandleWriters} from '../../../src/overlay/handle-table.ts';
 import {S_IFREG} from '../../../src/overlay/identity.ts';
 import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/slab.ts';
 import {type FoundFile, type Sources} from '../../../src/overlay/sources.ts';
 import {CONTENT_MAX_BYTES} from '../../../src/overlay/staged-file.ts';
-import {fillStaging, type StagedRecord, stagedRecordsOf} from '../../../src/overlay/staging-records.ts';
-import {createStagingCells, StagingTable} from '../../../src/overlay/staging-table.ts';
+import {
+	createStagingCells,
+	fillStaging,
+	type StagedRecord,
+	stagedRecordsOf,
+	StagingTable,
+} from '../../../src/overlay/staging-table.ts';
 import {withValidation} from '../../../src/overlay/with-validation.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';

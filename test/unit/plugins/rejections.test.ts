@@ -1,6 +1,6 @@
 /** What was refused last: kept, withdrawn, bounded, and one line each whatever the path is. */
 import test from 'ava';
-import {Rejections, rejectionText, type Rejection, TEXT_MAX_BYTES} from '../../../src/plugins/rejections.ts';
+import {type Rejection, Rejections, rejectionText, TEXT_MAX_BYTES} from '../../../src/plugins/validators.ts';
 
 const rejection = (path: string, fh?: number): Rejection => ({
 	timeMs: 0,

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {STALLED_AFTER_MS, StalledHeals} from '../../../src/repair/stalled-heals.ts';
+import {STALLED_AFTER_MS, StalledHeals} from '../../../src/repair/repair-schedule.ts';
 
 test('heals that become fewer are let alone; those that stay are looked at, ever more seldom', t => {
 	const heals = new StalledHeals();
