@@ -7,6 +7,8 @@ import {type PeerAnswer} from '../membership/peer-answer.ts';
 
 /** While something is wrong, this many further nodes are asked in a round: with three servers, all of a cluster of eight. */
 const OTHERS_PER_ROUND = 4;
+/** At rest a server asks the same further node in one of so many rounds at most. Else all servers keep the only one busy. */
+const ROUNDS_BETWEEN = 3;
 
 export interface Round {
 	/** Grows by one with each round. Nodes begin with different numbers, or all would ask the same one. */
@@ -43,8 +45,11 @@ export const whomToAsk = (round: Round): ReadonlySet<NodeUuid> => {
 	// Further nodes in turn, so that what no server reports is found, too, such as a second filesystem, or the first.
 	const further = others.filter(node => !servers.includes(node));
 	const count = servers.length > 0 && (quiet || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
-	for (let i = 0; i < Math.min(count, further.length); i++)
-		chosen.add(further[(number * count + i) % further.length]!);
+	const turns = quiet && serving ? Math.max(further.length, ROUNDS_BETWEEN) : further.length;
+	for (let i = 0; i < Math.min(count, further.length); i++) {
+		const node = further[(number * count + i) % turns];
+		if (node !== undefined) chosen.add(node);
+	}
 	for (const node of others) {
 		const answer = answers.get(node);
 		const acts = answer?.kind === 'report' && answer.report.acting !== undefined;

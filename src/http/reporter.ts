@@ -150,7 +150,8 @@ export class Reporter {
 		const renew = async (): Promise<void> => {
 			this.#metrics = await this.metrics();
 		};
-		this.#ends = [repeat(METRICS, renew), repeat(this.#source.node.paced(TEXTS), () => this.publish())];
+		const {node} = this.#source;
+		this.#ends = [repeat(node.paced(METRICS), renew), repeat(node.paced(TEXTS), () => this.publish())];
 		void renew().then(() => this.publish());
 	}
 

@@ -94,3 +94,10 @@ test('who was never asked is asked', t => {
 	t.false(whomToAsk({...round, answers: new Map([...answers, [uuidOf(40), silent]])}).has(uuidOf(40)));
 	t.is(whomToAsk({...round, others: [], servers: []}).size, 0);
 });
+
+test('at rest a config server asks the only further node in every third round, in trouble in each', t => {
+	const small = {...round, others: others.slice(0, 4), serving: true, sinceAll: 0};
+	const timesAsked = (quiet: boolean): number =>
+		[0, 1, 2, 3, 4, 5].filter(number => whomToAsk({...small, number, quiet}).has(others[3]!)).length;
+	t.deepEqual([timesAsked(true), timesAsked(false)], [2, 6]);
+});
