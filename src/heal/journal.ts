@@ -137,7 +137,10 @@ export class Journal {
 				async () => this.#write(),
 				() => (this.#keeper.waiting > 0 ? undefined : records?.untilPushed()),
 			),
-			repeat(node.paced(FOLLOWING), async () => this.#follow()),
+			repeat(
+				() => ({...FOLLOWING, everyMs: node.askingPaceOf(FOLLOWING.everyMs)}),
+				async () => this.#follow(),
+			),
 			repeat(node.paced(KEEPING), async () =>
 				this.#counted(async () => this.#keepHistory({nowMs: Date.now(), limitMs: KEEPING_LIMIT_MS})),
 			),

@@ -146,14 +146,16 @@ export class Loop {
 		const newest = newestOf(knowledge().sets, node.state?.filesystemId);
 		node.asked ||= knowledge().asked;
 		node.heardEpoch = Math.max(node.heardEpoch, newest?.epoch ?? 0);
-		const {areServersHealthy = false} = knowledge();
+		const {areServersHealthy = false, members} = knowledge();
+		if (members !== undefined) node.clusterSize = members + 1;
 		if (this.#areServersHealthy && !areServersHealthy) this.#heals.hasten();
 		this.#areServersHealthy = areServersHealthy;
 		const pending = node.state?.pending;
 		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
 			node.pendingHeardAtMs = node.ports.now();
 		if (node.acting === undefined) node.switching.heard(knowledge().acting);
-		this.nudge();
+		if (areServersHealthy) this.#takeTurn();
+		else this.nudge();
 	}
 
 	/** Makes the next turn come soon; never acts from within the caller. */
@@ -272,12 +274,12 @@ export class Loop {
 		return givesWayTo(sets, node.state!.filesystemId);
 	}
 
-	/** A config server takes each turn, for its brick. Without users it looks through its mount as seldom as an idle node. */
+	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
 	get #isLookRecent(): boolean {
 		const {node} = this.#options;
-		if (node.state?.brick == null || node.look?.kind !== 'seen' || !this.isCalm) return false;
-		const restMs = node.paceOf(CALM_TURN_MS);
-		return restMs > CALM_TURN_MS && node.ports.now() - this.#lookedAtMs < restMs - CALM_TURN_MS / 2;
+		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
+		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
+		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
 	}
 
 	async #turn(): Promise<void> {
@@ -294,7 +296,7 @@ export class Loop {
 		if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
 		else if (mount !== undefined) {
 			this.#lookedAtMs = node.ports.now();
-			const look = await lookThrough(mount, node.paceOf(MARKERS_KEPT_MS));
+			const look = await lookThrough(mount, node.askingPaceOf(MARKERS_KEPT_MS));
 			debug('generation %d: %s', mount.generation, look.kind);
 			// Another generation may have come into use meanwhile: the answer of an older one is dropped (I6).
 			if (node.current === mount) {

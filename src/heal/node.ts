@@ -22,6 +22,9 @@ import {type Look} from './look.ts';
 import {type StateStore} from './node-state-store.ts';
 import {Switching} from './switching.ts';
 
+/** Each one that looks every three seconds takes a millisecond a second on each brick. */
+const IDLE_NODES = 25;
+
 type Needs = 'own users' | 'the cluster';
 
 export interface Ports extends Clock {
@@ -61,6 +64,8 @@ export class Node {
 	look: Look | undefined;
 	/** When the mount in use last answered. */
 	answeredAtMs = 0;
+	/** The members of the cluster with this node, as discovery last knew them. */
+	clusterSize = 1;
 	/** The newest epoch that this node has heard of: it is pointless to wait for an older one. */
 	heardEpoch = 0;
 	/** Whether this process has asked the other nodes. Until then it may have missed a newer set. */
@@ -139,6 +144,11 @@ export class Node {
 		const maySlow =
 			this.state?.brick == null || (needs === 'own users' && gate.state === 'open' && !gate.view().degraded);
 		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
+	}
+
+	/** `paceOf` for work that asks the bricks. However many idle nodes there are, together they ask no more often than IDLE_NODES of them. */
+	askingPaceOf(everyMs: number): number {
+		return this.paceOf(everyMs) * (this.isIdle ? Math.ceil(this.clusterSize / IDLE_NODES) : 1);
 	}
 
 	/** `paceOf` for `repeat`. */

@@ -31,7 +31,7 @@ test('a config server without users looks at its brick at each turn, and through
 		const [running, up] = [ports.bricks.running.bind(ports.bricks), current!.up.bind(current)];
 		ports.bricks.running = async (...args) => (count.brick++, running(...args));
 		Object.assign(current!, {up: async () => (count.mount++, up())});
-		// Each round of the simulation's discovery would make it look.
+		// The simulation's discovery would add turns.
 		run.cluster.daemon(number).loop.learnt = () => undefined;
 		return count;
 	});
@@ -42,6 +42,7 @@ test('a config server without users looks at its brick at each turn, and through
 	);
 	t.true(Math.abs(counts[0]!.brick - counts[1]!.brick) <= 1);
 	const {node} = run.cluster.daemon(2);
+	t.is(node.clusterSize, 2);
 	node.ports.gate.set({...node.ports.gate.view(), degraded: true});
 	t.is(node.paceOf(1000), 1000, 'not while something is wrong');
 });
@@ -72,4 +73,24 @@ test('no node counts heals while the indices of all config servers are empty', a
 		[7, 7, 7],
 		'the others count as soon as they hear of it',
 	);
+});
+
+test('idle nodes look the more seldom the more nodes there are, and as often as ever once they are used', async t => {
+	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
+	await run.rest();
+	await run.pass(60_000);
+	const {node, loop} = run.cluster.daemon(2);
+	// It would tell the true size.
+	loop.learnt = () => undefined;
+	let looks = 0;
+	const up = node.current!.up.bind(node.current);
+	Object.assign(node.current!, {up: async () => (looks++, up())});
+	const secondsApart = async (clusterSize: number): Promise<number> => {
+		[node.clusterSize, looks] = [clusterSize, 0];
+		await run.pass(600_000);
+		return Math.round(600 / looks);
+	};
+	t.deepEqual([await secondsApart(25), await secondsApart(50), await secondsApart(100)], [3, 6, 12]);
+	Object.assign(node.ports.overlay, {idleForMs: () => 0});
+	t.is(await secondsApart(100), 1);
 });
