@@ -17,12 +17,12 @@ import {waitFor} from '../native-tests/support/wait-for.ts';
 import {ofProgram, processesOf, processorMs, rssMib} from './process-figures.ts';
 import {line, median, table} from './summary.ts';
 
-const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--backups | --memory] [--write]
+const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--backups] [--write]
 
   --files N,N…    numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
   --join-up-to N  with more files, leave out the second config server, which takes longest (default: 20000)
-  --backups       measure only backups, in all clusters at the same time, to compare them on a machine whose speed varies
-  --memory        measure only the memory of hekafsd, in all clusters at the same moments, against that of the first
+  --memory        instead, the memory of hekafsd in all clusters at the same moments, against that of the first
+  --backups       instead, backups in the last two clusters at the same time, to compare them on a machine whose speed varies
   --write         put the table into docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
@@ -143,17 +143,36 @@ const BACKUPS_HEADER = [
 	'brick',
 ];
 
+interface Filled {
+	readonly cluster: Cluster;
+	readonly files: number;
+	/** Of each hekafsd that starts from now on. */
+	readonly env: Record<string, string>;
+}
+
+/** With the smallest limit a node makes no copy, which would read the files, too. */
+const NO_COPY = {HEKAFS_COPY_LIMIT: '1'};
+
 /** Makes the files past the overlay, which is quicker. */
-const fillPrivately = async (cluster: Cluster, files: number): Promise<void> => {
+const fillPrivately = async ({cluster, files}: Filled): Promise<void> => {
 	const server = cluster.host(1);
 	const mount = `/run/hekafs/gen/${(await statusOf(server)).gate.generation}`;
 	await server.run(['python3', '-c', FILL, mount, String(files)], LIMIT);
+	process.stderr.write(`${files} files are made\n`);
 };
+
+/** Else a backup that is repeated finds the contents in memory, and one that is taken once may not. */
+const EVICT = `import glob, os
+for path in glob.iglob('/var/lib/hekafs/bricks/*/many/*/*'):
+    file = os.open(path, os.O_RDONLY)
+    os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+    os.close(file)`;
 
 /** @returns for one backup on the second node, which has nothing in its caches: its ms, then the processor ms of each program of the table */
 const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
 	const node = cluster.host(2);
 	await stop(cluster, node);
+	await cluster.host(1).run(['python3', '-c', EVICT], LIMIT);
 	await cluster.start(node);
 	await untilSentinel(node, 'writable', true);
 	const clocks = (): readonly number[] => [
@@ -181,33 +200,23 @@ const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): r
 };
 
 /** Each cluster takes one backup after the other, until all have finished one. A backup that is still under way then does not count. */
-const backupsTable = async (sizes: readonly number[]): Promise<string> => {
-	const clusters: Cluster[] = [];
-	try {
-		for (const files of sizes) {
-			// With the smallest limit no node makes its copy, which would read the files, too.
-			const cluster = await Cluster.serving(2, 1, {env: {DEBUG: '', HEKAFS_COPY_LIMIT: '1'}});
-			clusters.push(cluster);
-			await fillPrivately(cluster, files);
-			process.stderr.write(`${files} files are made\n`);
+const backupsTable = async (all: readonly Filled[]): Promise<string> => {
+	const compared = all.slice(-2);
+	const backups = compared.map((): Array<readonly number[]> => []);
+	const goesOn = (): boolean => backups.some(each => each.length === 0);
+	const repeat = async ({cluster, files, env}: Filled, i: number): Promise<void> => {
+		Object.assign(env, NO_COPY);
+		while (goesOn()) {
+			const spent = await coldBackup(cluster);
+			process.stderr.write(`${line(backupsRow(files, [spent]))}\n`);
+			if (goesOn()) backups[i]!.push(spent);
 		}
-		const backups = sizes.map((): Array<readonly number[]> => []);
-		const goesOn = (): boolean => backups.some(each => each.length === 0);
-		const repeat = async (cluster: Cluster, i: number): Promise<void> => {
-			while (goesOn()) {
-				const spent = await coldBackup(cluster);
-				process.stderr.write(`${line(backupsRow(sizes[i]!, [spent]))}\n`);
-				if (goesOn()) backups[i]!.push(spent);
-			}
-		};
-		await Promise.all(clusters.map(repeat));
-		return table(
-			BACKUPS_HEADER,
-			sizes.map((files, i) => backupsRow(files, backups[i]!)),
-		);
-	} finally {
-		for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
-	}
+	};
+	await Promise.all(compared.map(repeat));
+	return table(
+		BACKUPS_HEADER,
+		compared.map(({files}, i) => backupsRow(files, backups[i]!)),
+	);
 };
 
 const PHASES: Readonly<Record<string, (node: Host, files: number) => Promise<unknown>>> = {
@@ -216,45 +225,37 @@ const PHASES: Readonly<Record<string, (node: Host, files: number) => Promise<unk
 	'one change a second': whileChanging,
 	'`ls -lR`': listAll,
 	'changes after that': whileChanging,
-	'`hfs_config backup`': async node => hfs(node, 'backup', ARCHIVE),
+	'`hfs_config backup`': async node => hfs(node, 'backup', '/srv/memory.tar.gz'),
 };
 
 /**
  * All second nodes start at once and begin each phase together: hekafsd gives memory back every two minutes, so only processes of one age
  * can be compared. Each cell has the median and the most of the ratios to the first cluster.
  */
-const memoryTable = async (sizes: readonly number[]): Promise<string> => {
-	const clusters: Cluster[] = [];
-	try {
-		for (const files of sizes) {
-			const env: Record<string, string> = {DEBUG: '', HEKAFS_COPY_LIMIT: '1'};
-			const cluster = await Cluster.serving(2, 1, {env});
-			clusters.push(cluster);
-			await stop(cluster, cluster.host(2));
-			await fillPrivately(cluster, files);
-			// Only the second node, which starts again, makes a copy.
-			delete env['HEKAFS_COPY_LIMIT'];
-		}
-		await Promise.all(clusters.map(async cluster => cluster.start(cluster.host(2))));
-		const nodes = clusters.map(cluster => cluster.host(2));
-		const processes = nodes.map(processesOf);
-		const rows: string[][] = [];
-		for (const [name, phase] of Object.entries(PHASES)) {
-			const samples: number[][] = [];
-			const ended = Promise.all(nodes.map(async (node, i) => phase(node, sizes[i]!))).then(() => true);
-			do samples.push(processes.map(each => ofProgram(each, 'hekafsd', rssMib)));
-			while (!(await Promise.race([ended, delay(POLL_MS, false)])));
-			const cells = sizes.slice(1).map((_, i) => {
-				const ratios = samples.map(mib => mib[i + 1]! / mib[0]!);
-				return `${median(ratios).toFixed(2)} [${Math.max(...ratios).toFixed(2)}]`;
-			});
-			rows.push([name, `${median(samples.map(mib => mib[0]!)).toFixed(0)} MiB`, ...cells]);
-			process.stderr.write(`${line(rows.at(-1)!)}\n`);
-		}
-		return table(['during', ...sizes.map(files => `${files.toLocaleString('en')} files`)], rows);
-	} finally {
-		for (const cluster of clusters) await cluster[Symbol.asyncDispose]();
+const memoryTable = async (all: readonly Filled[]): Promise<string> => {
+	for (const {cluster, env} of all) {
+		await stop(cluster, cluster.host(2));
+		// Only the second node, which starts again, makes a copy.
+		delete env['HEKAFS_COPY_LIMIT'];
 	}
+	await Promise.all(all.map(async ({cluster}) => cluster.start(cluster.host(2))));
+	const processes = all.map(({cluster}) => processesOf(cluster.host(2)));
+	const rows: string[][] = [];
+	for (const [name, phase] of Object.entries(PHASES)) {
+		const samples: number[][] = [];
+		const ended = Promise.all(all.map(async ({cluster, files}) => phase(cluster.host(2), files))).then(
+			() => true,
+		);
+		do samples.push(processes.map(each => ofProgram(each, 'hekafsd', rssMib)));
+		while (!(await Promise.race([ended, delay(POLL_MS, false)])));
+		const cells = all.slice(1).map((_, i) => {
+			const ratios = samples.map(mib => mib[i + 1]! / mib[0]!);
+			return `${median(ratios).toFixed(2)} [${Math.max(...ratios).toFixed(2)}]`;
+		});
+		rows.push([name, `${median(samples.map(mib => mib[0]!)).toFixed(0)} MiB`, ...cells]);
+		process.stderr.write(`${line(rows.at(-1)!)}\n`);
+	}
+	return table(['during', ...all.map(({files}) => `${files.toLocaleString('en')} files`)], rows);
 };
 
 const {values} = parseArgs({
@@ -267,14 +268,30 @@ const {values} = parseArgs({
 		help: {type: 'boolean', default: false},
 	},
 });
-if (values.help) process.stdout.write(USAGE);
-else {
-	const sizes = values.files.split(',').map(Number);
-	const only = (['backups', 'memory'] as const).find(flag => values[flag]);
-	const text = await (only === undefined
-		? filesTable(sizes, Number(values['join-up-to']))
-		: {backups: backupsTable, memory: memoryTable}[only](sizes));
-	const begin = `<!-- npm run bench:files${only === undefined ? '' : ` -- --${only}`} writes from here -->`;
+
+/** @param flags those that make this table, as docs/BENCHMARKS.md marks its place */
+const show = (flags: string, text: string): void => {
 	process.stdout.write(`\n${text}\n`);
+	const begin = `<!-- npm run bench:files${flags} writes from here -->`;
 	if (values.write) writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), begin, END, text));
-}
+};
+
+const sideBySide = async (counts: readonly number[]): Promise<void> => {
+	const all: Filled[] = [];
+	try {
+		for (const files of counts) {
+			const env = {DEBUG: '', ...NO_COPY};
+			all.push({cluster: await Cluster.serving(2, 1, {env}), files, env});
+		}
+		await Promise.all(all.map(fillPrivately));
+		if (values.memory) show(' -- --memory', await memoryTable(all));
+		if (values.backups) show(' -- --backups', await backupsTable(all));
+	} finally {
+		for (const {cluster} of all) await cluster[Symbol.asyncDispose]();
+	}
+};
+
+const wanted = values.files.split(',').map(Number);
+if (values.help) process.stdout.write(USAGE);
+else if (values.memory || values.backups) await sideBySide(wanted);
+else show('', await filesTable(wanted, Number(values['join-up-to'])));
