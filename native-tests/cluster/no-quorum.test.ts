@@ -106,8 +106,12 @@ nativeTest(
 		const ino = (await h1.shell(`stat -c %i ${ROOT}/secret`)).trim();
 		const copyOf = async () => (await statusOf(h1)).copy;
 		const wroteAt = Date.now();
-		await waitFor(async () => Date.parse((await copyOf())?.checkedAt ?? '') > wroteAt, {
-			deadlineMs: 2 * LAG_MS,
+		const isChecked = async (): Promise<boolean> => {
+			// A node without users would look more seldom than LOOKS_MS.
+			await h1.shell(`cat ${ROOT}/secret`);
+			return Date.parse((await copyOf())?.checkedAt ?? '') > wroteAt;
+		};
+		await waitFor(isChecked, {
 			what: `the copy has what was written: ${JSON.stringify(await copyOf())} ${cluster.daemon(h1).output().slice(-1500)}`,
 		});
 		t.log('copy', JSON.stringify(await copyOf()));

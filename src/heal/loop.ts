@@ -154,7 +154,8 @@ export class Loop {
 		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
 			node.pendingHeardAtMs = node.ports.now();
 		if (node.acting === undefined) node.switching.heard(knowledge().acting);
-		if (areServersHealthy) this.#takeTurn();
+		// A mount of an older set is fenced, and only a look closes the gate (I2).
+		if (areServersHealthy && node.heardEpoch <= (node.current?.set?.epoch ?? 0)) this.#takeTurn();
 		else this.nudge();
 	}
 

@@ -129,6 +129,11 @@ export class Node {
 		return this.state?.brick == null && this.#hasNoUsers;
 	}
 
+	get #isHealthy(): boolean {
+		const {state, degraded} = this.ports.gate.view();
+		return state === 'open' && !degraded;
+	}
+
 	get #hasNoUsers(): boolean {
 		const {overlay, isListening} = this.ports;
 		return overlay.idleForMs() >= IDLE_AFTER_MS && isListening?.() !== true;
@@ -140,15 +145,17 @@ export class Node {
 	 * @param needs who needs the work. A config server keeps its pace for the cluster, and in everything while it is not healthy.
 	 */
 	paceOf(everyMs: number, needs: Needs = 'own users'): number {
-		const {gate} = this.ports;
-		const maySlow =
-			this.state?.brick == null || (needs === 'own users' && gate.state === 'open' && !gate.view().degraded);
+		const maySlow = this.state?.brick == null || (needs === 'own users' && this.#isHealthy);
 		return maySlow && this.#hasNoUsers ? everyMs * IDLE_FACTOR : everyMs;
 	}
 
-	/** `paceOf` for work that asks the bricks. However many idle nodes there are, together they ask no more often than IDLE_NODES of them. */
+	/**
+	 * `paceOf` for work that asks the bricks. However many idle nodes there are, together they ask no more often than IDLE_NODES of them.
+	 * Not while a server is away: then a node must know soon which names the others have given (ADR-0062).
+	 */
 	askingPaceOf(everyMs: number): number {
-		return this.paceOf(everyMs) * (this.isIdle ? Math.ceil(this.clusterSize / IDLE_NODES) : 1);
+		const shares = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
+		return this.paceOf(everyMs) * shares;
 	}
 
 	/** `paceOf` for `repeat`. */

@@ -91,6 +91,31 @@ test('idle nodes look the more seldom the more nodes there are, and as often as 
 		return Math.round(600 / looks);
 	};
 	t.deepEqual([await secondsApart(25), await secondsApart(50), await secondsApart(100)], [3, 6, 12]);
+	const {gate} = node.ports;
+	t.is(node.askingPaceOf(1000), 12_000);
+	gate.set({...gate.view(), degraded: true});
+	t.is(node.askingPaceOf(1000), 3000, 'a server is away');
 	Object.assign(node.ports.overlay, {idleForMs: () => 0});
 	t.is(await secondsApart(100), 1);
+});
+
+test('a node without users looks at once when it hears of a newer set', async t => {
+	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
+	await run.rest();
+	await run.pass(60_000);
+	const {node, loop} = run.cluster.daemon(2);
+	let looks = 0;
+	const up = node.current!.up.bind(node.current);
+	Object.assign(node.current!, {up: async () => (looks++, up())});
+	await run.pass(10_000, () => looks > 0);
+	const looksAfterNews = async (): Promise<number> => {
+		await run.pass(100);
+		looks = 0;
+		loop.learnt();
+		await run.pass(100);
+		return looks;
+	};
+	t.is(await looksAfterNews(), 0);
+	node.heardEpoch++;
+	t.not(await looksAfterNews(), 0);
 });
