@@ -89,6 +89,9 @@ export interface ClusterOptions {
 	readonly beforeStart?: (host: Host) => Promise<void>;
 }
 
+/** A hundred starts at once keep two processors busy for longer than a start may take. */
+const STARTS_AT_ONCE = 10;
+
 export class Cluster implements AsyncDisposable {
 	readonly lab: Lab;
 	readonly #o: ClusterOptions;
@@ -104,7 +107,9 @@ export class Cluster implements AsyncDisposable {
 	static async up(count: number, options: ClusterOptions = {}): Promise<Cluster> {
 		const cluster = new Cluster(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
 		try {
-			await Promise.all(cluster.lab.hosts.map(async host => cluster.start(host)));
+			const {hosts} = cluster.lab;
+			for (let first = 0; first < count; first += STARTS_AT_ONCE)
+				await Promise.all(hosts.slice(first, first + STARTS_AT_ONCE).map(async host => cluster.start(host)));
 		} catch (error) {
 			await cluster[Symbol.asyncDispose]();
 			throw error;
