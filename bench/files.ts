@@ -219,13 +219,42 @@ const backupsTable = async (all: readonly Filled[]): Promise<string> => {
 	);
 };
 
-const PHASES: Readonly<Record<string, (node: Host, files: number) => Promise<unknown>>> = {
+/** hekafsd gives memory back every two minutes (src/daemon/daemon.ts), so a rest is watched for that long. */
+const REST_MS = 120_000;
+
+const backUp = async (node: Host): Promise<void> => {
+	await hfs(node, 'backup', ARCHIVE);
+	await node.run(['rm', ARCHIVE]);
+};
+
+type Phase = (node: Host, files: number) => Promise<unknown>;
+
+const PHASES: Readonly<Record<string, Phase>> = {
 	'first copy': untilCopied,
-	'at rest': async () => delay(SETTLE_MS),
+	'at rest': async () => delay(REST_MS),
 	'one change a second': whileChanging,
 	'`ls -lR`': listAll,
 	'changes after that': whileChanging,
-	'`hfs_config backup`': async node => hfs(node, 'backup', '/srv/memory.tar.gz'),
+	'`hfs_config backup`': backUp,
+};
+
+/** With few files these end at once. They are repeated, or a hekafsd at work would be compared with one at rest. */
+const REPEATED = new Set<Phase>([listAll, backUp]);
+/** Between two repeats, so that they leave the processors to the largest cluster. */
+const REPEAT_PAUSE_MS = 2000;
+
+/** Resolves when each cluster has gone through the phase at least once. */
+const together = async (all: readonly Filled[], phase: Phase): Promise<void> => {
+	const done = new Set<Filled>();
+	const goesOn = (): boolean => REPEATED.has(phase) && done.size < all.length;
+	const run = async (each: Filled): Promise<void> => {
+		do {
+			await phase(each.cluster.host(2), each.files);
+			done.add(each);
+			if (goesOn()) await delay(REPEAT_PAUSE_MS);
+		} while (goesOn());
+	};
+	await Promise.all(all.map(run));
 };
 
 /**
@@ -243,9 +272,7 @@ const memoryTable = async (all: readonly Filled[]): Promise<string> => {
 	const rows: string[][] = [];
 	for (const [name, phase] of Object.entries(PHASES)) {
 		const samples: number[][] = [];
-		const ended = Promise.all(all.map(async ({cluster, files}) => phase(cluster.host(2), files))).then(
-			() => true,
-		);
+		const ended = together(all, phase).then(() => true);
 		do samples.push(processes.map(each => ofProgram(each, 'hekafsd', rssMib)));
 		while (!(await Promise.race([ended, delay(POLL_MS, false)])));
 		const cells = all.slice(1).map((_, i) => {
