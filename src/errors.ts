@@ -63,7 +63,7 @@ export type HekafsErrorCode = keyof typeof ERROR_CODES;
 export interface HekafsErrorOptions {
 	/** The original error; printed after the message, never repeated in it. */
 	readonly cause?: unknown;
-	/** What the reader can do, as a sentence. */
+	/** Advice for the reader, as a sentence. */
 	readonly remedy?: string;
 }
 

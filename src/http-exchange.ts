@@ -6,7 +6,7 @@ export interface ExchangeOptions {
 	readonly body?: Uint8Array;
 	readonly maxBytes: number;
 	readonly signal: AbortSignal;
-	/** If present, it gets the body of a 200 answer piece by piece, and `body` of the answer stays empty. What it throws ends the exchange. */
+	/** If present, it gets the body of a 200 answer piece by piece, and `body` of the answer stays empty. Its exception ends the exchange. */
 	readonly onData?: (chunk: Buffer) => void;
 	/** Called when the answer begins. */
 	readonly onAnswer?: () => void;

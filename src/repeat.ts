@@ -23,7 +23,7 @@ export const endOfWait = (nowMs: number, ms: number): number => {
 	return ms % IDLE_BAR_MS === 0 ? endMs - (endMs % IDLE_BAR_MS) : endMs;
 };
 
-/** What is to be done, by the number of the beat. */
+/** The jobs that are due, by the number of the beat. */
 const dueAt = new Map<number, Set<() => void>>();
 let timer: NodeJS.Timeout | undefined;
 

@@ -5,7 +5,7 @@ import createDebug from 'debug';
 import {HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {BackingDirectory, type Dirent} from './directory.ts';
 
-/** What a `Backing` can be asked for. */
+/** The calls that a `Backing` takes. */
 type CallName = Exclude<keyof BackingDirectory, 'close'>;
 type CallResults = {readonly [K in CallName]: Awaited<ReturnType<BackingDirectory[K]>>};
 

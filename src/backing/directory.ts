@@ -1,6 +1,6 @@
 /**
- * What can be done in a backing directory. Each call may hang, and backing.ts makes one at a time. Paths are relative to the root.
- * Everything goes through one descriptor of the root, so that no call ever falls through to the directory below when the mount has gone.
+ * The calls on a backing directory. Each may hang, and backing.ts makes one at a time. Paths are relative to the root.
+ * All go through one descriptor of the root, so that none falls through to the directory below when the mount has gone.
  * Failures are Node's system errors.
  */
 import {createHash, randomBytes} from 'node:crypto';
@@ -372,12 +372,12 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * What is found under each path, no symbolic link followed on the way; null where nothing is, or nobody can tell.
+	 * The state of the file at each path; null if it is missing or unreadable. Follows no symbolic link.
 	 * @param paths a character for each byte
 	 */
 	async states(paths: readonly string[]): Promise<ReadonlyArray<StateOfFile | null>> {
 		const found: Array<StateOfFile | null> = paths.map(() => null);
-		// What changes together is mostly in a few directories: each is opened once.
+		// Files that change together mostly lie in a few directories, so each directory is opened once.
 		for (const [directory, indexes] of byDirectory(paths))
 			await unlessBroken(
 				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
@@ -391,10 +391,11 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * What is in a directory (the path is bytes; empty: the root), no symbolic link followed; null when there is no such one. `entriesOf`
-	 * collects all parts.
+	 * Lists a part of a directory; `entriesOf` collects all parts. Follows no symbolic link.
+	 * @param path bytes; empty: the root
 	 * @param from `next` of the part before; empty: from the first name on
 	 * @param limitMs when to end; one name is looked at in any case
+	 * @returns null when there is no such directory
 	 */
 	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPart | null> {
 		const beganMs = performance.now();
@@ -690,7 +691,7 @@ export class BackingDirectory {
 		});
 	}
 
-	/** What is in a directory of this brick; null when there is no such one. */
+	/** Lists a directory of this brick; null when there is no such directory. */
 	async namedFiles(path: Uint8Array): Promise<NamedFile[] | null> {
 		return this.#beneath(path, DIRECTORY, async fd => {
 			const files: NamedFile[] = [];

@@ -62,7 +62,7 @@ export const succeeds = async (call: Promise<unknown>): Promise<boolean> =>
 		() => false,
 	);
 
-/** What a single file gives: one in split brain (EIO), a socket (ENXIO), a device (EACCES, since the mount is `nodev`). */
+/** Errors of one file, not of the mount: split brain (EIO), a socket (ENXIO), a device (EACCES, since the mount is `nodev`). */
 const OF_ONE_FILE = ['EIO', 'ENXIO', 'EACCES'];
 
 /**

@@ -31,7 +31,7 @@ interface Ended {
 /** Longer messages help nobody. */
 const MESSAGES_MAX = 4000;
 
-/** What tar says of files that users change or remove while it reads, and of sockets, which it leaves out. */
+/** tar's warnings about files that users change or remove while it reads, and about sockets, which it leaves out. */
 const OF_CHANGE =
 	/No such file or directory$|Not a directory$|Too many levels of symbolic links$|Stale file handle$|removed before we read it$|changed as we read it$|padding with zeros$|socket ignored$|Exiting with failure status/;
 

@@ -182,7 +182,7 @@ const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Scann
 
 /**
  * Gives a directory the attributes of `from`, of which `entry` tells some.
- * @param ino its inode number. Who may rename it could put somebody else's in its place, to get that one's owner and mode
+ * @param ino its inode number. A user who may rename it could put another user's directory in its place, and get this owner and mode
  */
 export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
@@ -206,8 +206,8 @@ interface ApplyOptions {
 }
 
 /**
- * What was changed after the changes were planned is in no backup, and stays. So does what a validator refuses to replace (EINVAL, EFBIG): all
- * other files are restored.
+ * Errors after which a file stays and the restore goes on. A file that was changed after the plan was made is in no backup. A validator
+ * refuses with EINVAL or EFBIG.
  */
 const STAYS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
 
@@ -276,7 +276,7 @@ class Apply {
 		);
 	}
 
-	/** What a user has removed since the look, or a restore that was cut off had left, is gone already. */
+	/** The name may be gone already: a user or an interrupted restore has removed it since the scan. */
 	#remove(path: string, kind: RestoreAction['kind']): void {
 		try {
 			using place = this.#placeOf(path);

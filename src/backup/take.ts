@@ -101,7 +101,7 @@ const openPart = (part: string, file: string): number => {
 	}
 };
 
-/** What goes into the archive. */
+/** Whether the file goes into the archive. */
 const isKept = ({kind}: ScannedFile): boolean => kind !== 'other';
 
 const bytesOf = (look: TreeScan): number =>

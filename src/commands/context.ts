@@ -1,4 +1,4 @@
-/** What every command of hfs_config gets: hekafsd's socket, the terminal, and the way to end. */
+/** The context of every command of hfs_config: hekafsd's socket, the terminal, and the way to end. */
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';

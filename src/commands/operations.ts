@@ -175,7 +175,7 @@ interface RetireOptions {
 	readonly yes?: boolean;
 }
 
-/** What is lost by a forced retirement. */
+/** The warning about the losses of a forced retirement. */
 const givenUp = (node: string): string =>
 	[
 		`You say that ${node} is off and will never come back. Given up with it:`,

@@ -43,11 +43,11 @@ const goneSchema = z.object({
 		.object({mode: z.int().min(0).max(0o7777), uid: z.int().nonnegative(), gid: z.int().nonnegative()})
 		.optional(),
 });
-/** What has become of a name: whether its file was renamed and, if known, the owner and mode of a directory that had it. */
+/** The fate of a missing name: whether its file was renamed and, if known, the owner and mode of a directory that had it. */
 type Gone = Omit<z.infer<typeof goneSchema>, 'path'>;
 type GoneNames = ReadonlyMap<string, Gone>;
 
-/** What has become of missing names, as far as the journals reach. */
+/** Asks the journals for the fate of missing names. */
 const fetchGone = async (context: CommandContext, paths: readonly string[]): Promise<GoneNames> => {
 	const gone = new Map<string, Gone>();
 	if (paths.length === 0) return gone;
@@ -113,8 +113,7 @@ const openAndGive = (
 };
 
 /**
- * Lets `use` write at a place of the tree. Whoever owns a directory above it could lead root elsewhere by a symbolic link: so none is
- * followed.
+ * Lets `use` write at a place of the tree. Follows no symbolic link: the owner of a directory above could lead root elsewhere with one.
  * @throws HekafsError HEKAFS_REFUSED
  */
 const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T): T => {

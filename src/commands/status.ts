@@ -150,7 +150,7 @@ const CLEAR_SCREEN = '\u001B[H\u001B[2J\u001B[3J';
 
 interface ShownStatus {
 	readonly report: StatusReport;
-	/** What is shown of it. */
+	/** The text that is shown. */
 	readonly shown: string;
 }
 

@@ -3,7 +3,7 @@ import {once} from 'node:events';
 import {createInterface} from 'node:readline/promises';
 import {SingleBar} from 'cli-progress';
 
-/** What a command may write to and ask. */
+/** A command's output streams, and its way to ask the user. */
 export interface Terminal {
 	/** Writes to standard output as it is. */
 	readonly out: (text: string | Uint8Array) => void;

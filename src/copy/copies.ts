@@ -34,7 +34,7 @@ interface CopiesOptions {
 	readonly onProblem: (problem: string) => void;
 }
 
-/** What is known of the copy. */
+/** The follower's last report on the copy. */
 type CopiesState = Omit<FollowerReport, 'follower'>;
 
 /**

@@ -134,7 +134,7 @@ const takeOver = (
 	changed: readonly ChangedFile[],
 	nameless: ReadonlySet<bigint>,
 ): DrainedChanges => {
-	/** What was found at each path. */
+	/** The result of the look at each path. */
 	const found = new Map<string, bigint | 'nothing' | 'unknown place'>();
 	/** Paths at which this node has made or removed a name. If a file is gone from there, its new name was reported, too. */
 	const named = new Set<string>();

@@ -10,7 +10,7 @@ import {trimMalloc} from '../posix/process-memory.ts';
 const BUFFERS_MAX_BYTES = 6 << 20;
 
 let collect: (() => void) | undefined;
-/** What the buffers of this thread took when it was least since the last collection. */
+/** The least size of this thread's buffers since the last collection. */
 let leastBytes = Infinity;
 
 /** Node has no other way to the collector: the flag gives each new context a function `gc`. */

@@ -1,4 +1,4 @@
-/** What the main thread and the follower's thread share: their messages, and the right to write to the copy. */
+/** The messages between the main thread and the follower's thread, and the right to write to the copy. */
 import {type MountedRoot} from '../posix/mount.ts';
 
 export interface FollowerData {

@@ -51,7 +51,7 @@ export const UNPACKED_MAX = 5000;
 /** The root of a spilled tree. No file has this inode number. */
 const NO_FILE = 0n;
 
-/** What a look at the whole tree has found so far. */
+/** The files that a look at the whole tree has found so far. */
 interface FoundFiles {
 	/** The files that differ from the previous index, or that `spilled` lacks. */
 	readonly nodes: Map<bigint, CopyNode>;
@@ -185,7 +185,7 @@ export class Scan {
 		return this.#before && nodeIn(this.#before, ino);
 	}
 
-	/** Takes a file over as it was. What the index has stays packed in it, unless a spilled index has taken its place. */
+	/** Takes an unchanged file over. A file of the index stays packed in it, unless a spilled index has taken its place. */
 	#keep(ino: bigint, nodes: Map<bigint, CopyNode>): void {
 		const unpacked = this.#found?.spilled === undefined ? this.#before?.nodes.get(ino) : this.#known(ino);
 		if (unpacked !== undefined) nodes.set(ino, unpacked);

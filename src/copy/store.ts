@@ -195,7 +195,7 @@ export class CopyStore {
 		}
 		try {
 			const chunk = Buffer.alloc(CHUNK);
-			// What is no regular file has no bytes, whose checksum is 0.
+			// Other types of files have no content, and the checksum of no bytes is 0.
 			for (let number = 0; number < index.files; number++) {
 				const content = index.content(index.placeOf(number));
 				if (crcOf(fd, content, chunk) !== content.crc) return false;

@@ -152,7 +152,7 @@ export class Anchorage {
 	readonly #o: AnchorageOptions;
 	/** Names the anchor of this hekafsd. */
 	#note: AnchorNote | undefined;
-	/** What is left of the hekafsd before: its anchor, and after a reload its guard. */
+	/** The processes that the previous hekafsd has left: its anchor, and after a reload its guard. */
 	#former: readonly ProcessIdentity[] = [];
 	/** A descriptor whose flock holds off other hekafsds that would take over, too. */
 	#lock: number | undefined;

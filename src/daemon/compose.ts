@@ -48,7 +48,7 @@ import {takeInstanceLock} from './instance-lock.ts';
 import {logToStderr} from './log-line.ts';
 import {Cleanup, stopParts} from './stop-parts.ts';
 
-/** What a hekafsd leaves to the next one. */
+/** The state that a hekafsd hands to the next one. */
 export interface Left {
 	/** Of the private mount, which goes on. */
 	readonly generation: Generation;
@@ -57,7 +57,7 @@ export interface Left {
 	readonly overlay: LeftOverlay;
 	/** When it was left, ms since 1970. */
 	readonly atMs: number;
-	/** What it had counted; undefined: that was not known. */
+	/** Its last count of heals; undefined: it had none. */
 	readonly heals: Heals | undefined;
 	/** Of its validators. */
 	readonly patterns: readonly string[];
@@ -185,7 +185,7 @@ const glusterOf = (
 		tls: config.backend.kind === 'gluster' ? readTls(config.tls) : undefined,
 	});
 
-/** What exists before the parts do. */
+/** The things that all parts need, and that are made before them. */
 interface Prerequisites {
 	readonly stateStore: NodeStateStore;
 	readonly slot: OverlaySlot;
@@ -207,7 +207,7 @@ const build = (
 		glusterdDirectory: config.glusterdDir,
 		filesystemId: () => node.state?.filesystemId,
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
-		// What nobody has used yet may have to give way to another filesystem.
+		// An unused filesystem may have to give way to another one.
 		quiet: () => loop.isCalm && !loop.isUnused,
 		paceOf: everyMs => node.paceOf(everyMs, 'the cluster'),
 		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'somebody') : undefined),
@@ -467,9 +467,9 @@ export const compose = async (
 	if (left !== undefined) {
 		const set = node.state?.set;
 		node.current = set && (await gluster.find(set, left.generation, left.wasKilled));
-		// What is left may be a mount of other servers.
+		// A mount that was left behind may be one of other servers.
 		if (node.current === undefined) await cleanStale(config.run, {keep: filesOfServers(config)});
-		// Whoever writes waits for the first look.
+		// Writers wait for the first look.
 		node.ports.gate.set({...node.ports.gate.view(), state: 'switching'});
 	}
 	const overlay = await mount(config, parts, left?.overlay);

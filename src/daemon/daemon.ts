@@ -212,7 +212,7 @@ const tellTimeLimits = ({backend}: DaemonConfig): void => {
 const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	checkEnvironment();
 	nameProcess('hekafsd');
-	// What can't be logged, as on a full disk, is lost. Node would end the process instead.
+	// A line that can't be logged, as on a full disk, is dropped. Node would end the process instead.
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
 	// Before anything is mounted: a signal that ended the process during the start would leave a dead mount.
 	const signalled = untilSignal();
@@ -275,7 +275,7 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 const main = async (): Promise<number> => {
 	const {config, settings, checkOnly} = readSettings(process.argv.slice(2), process.env);
 	const tls = settings.find(({key}) => key === 'tls');
-	// Without the default directory there is no TLS. Who has named one wants it.
+	// A missing default directory means no TLS. An admin who has named a directory wants TLS.
 	if (config.backend.kind === 'gluster' && tls?.origin !== 'default' && !existsSync(config.tls))
 		throw new HekafsError('HEKAFS_USAGE', `${tls?.origin}: there is no directory ${config.tls}`, {
 			remedy:

@@ -81,7 +81,7 @@ export class IdentityWatch {
 	}
 }
 
-/** What the other members call this node, if one of them has answered and knows it. */
+/** This node's name at the other members, if one of them has answered and knows it. */
 const calledByPeers = (self: NodeUuid, {answers}: Findings): string | undefined => {
 	for (const answer of answers.values()) {
 		const member = answer.kind === 'report' ? answer.report.members.find(m => m.uuid === self) : undefined;

@@ -1,6 +1,6 @@
 /**
- * Lets the next hekafsd take the place of this one, in the same process: execve(2) keeps its number and the descriptors of all that is open,
- * so nobody notices. What it has to know lies in a file meanwhile. (ADR-0080)
+ * Replaces this hekafsd by the next one in the same process. execve(2) keeps the process number and the descriptors, so no user notices.
+ * The state is handed over in a file. (ADR-0080)
  */
 import {readFileSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
 import {leftIn} from '../http/control.ts';
@@ -20,7 +20,10 @@ export const OTHER_VERSION = 'it was of another version';
 export const notTakenOver = (why: string): string =>
 	`can't take over from the hekafsd before: ${why}; open files and locks are lost, and the filesystem is mounted anew`;
 
-/** What is left to the next hekafsd lies at these places. Whether it could listen elsewhere is known only when it is too late. */
+/**
+ * Settings that a reload can't change. The state for the next hekafsd lies at these places, and a new address could fail when it is too
+ * late.
+ */
 const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
 
 const valueOf = (settings: string, key: string): string | undefined =>
@@ -67,7 +70,7 @@ export const ownCommand = (): readonly string[] => [
 /** Begins anew with the program as it is on the disk now. @returns only when that fails: why, in words */
 export const beginAnew = (): string => errnoName(execve(process.execPath, ownCommand(), process.env));
 
-/** What the hekafsd before has left to this one; undefined: nothing, or in a form that this one does not know. */
+/** Takes the state that the previous hekafsd has left; undefined: there is none, or its format is unknown. */
 export const takeLeft = (log: (text: string) => void): Left | undefined => {
 	const file = process.env['HEKAFS_LEFT'];
 	delete process.env['HEKAFS_LEFT'];

@@ -21,7 +21,7 @@ export interface Round {
 	readonly servers: readonly NodeUuid[];
 	/** Whether this node is a config server. */
 	readonly serving: boolean;
-	/** What each of them answered last. */
+	/** The last answer of each. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 	/** Whether this node knows of no problem, and of no change of the set. */
 	readonly quiet: boolean;

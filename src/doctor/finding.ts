@@ -148,7 +148,7 @@ export interface Remedy {
 	readonly on: string | null;
 	/** Lines for a root shell; null when no command can do it. */
 	readonly command: string | null;
-	/** What the command does, or what to do without one. One sentence. */
+	/** The effect of the command, or the advice if there is no command. One sentence. */
 	readonly text: string;
 }
 
@@ -156,9 +156,9 @@ export interface Finding {
 	readonly code: FindingCode;
 	readonly check: CheckName;
 	readonly severity: Severity;
-	/** What the finding is about: a node's UUID, a path, a name. Code and subject identify a finding. */
+	/** A node's UUID, a path or a name. Code and subject identify a finding. */
 	readonly subject: string;
-	/** What is wrong. One sentence. */
+	/** The problem, in one sentence. */
 	readonly text: string;
 	readonly why: string;
 	readonly remedy: Remedy;

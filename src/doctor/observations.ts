@@ -21,7 +21,7 @@ export interface ProgramSeen {
 }
 
 export interface DiskSeen {
-	/** What is stored there, for people. */
+	/** The purpose of the place, for people. */
 	readonly what: string;
 	readonly path: string;
 	/** Identifies the filesystem. */

@@ -28,7 +28,7 @@ const textOf = (path: Uint8Array): string => Buffer.from(path).toString('latin1'
 export const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
 export const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
 
-/** What one record is told as. What failed has changed nothing. */
+/** The acts that stand for one record; none for an operation that has failed. */
 export const actsOf = ({
 	operation,
 	errno,
@@ -107,11 +107,11 @@ interface End {
 	readonly last: Act;
 	/** The rename that took the name away. */
 	readonly by?: Act;
-	/** The removal or replacement of the file that had the name before. Who watches that file itself is told of its end by nothing else. */
+	/** The removal or replacement of the file that had the name before. Only this act tells a watcher of that file of its end. */
 	readonly former?: Act | undefined;
 }
 
-/** What has come of them for each name: one that came and went is not told; one that several files had is told as the last one got it. */
+/** The outcome for each name. A name that came and went is left out. A name that several files had counts for the last one. */
 const ends = (acts: readonly Act[]): readonly Act[] => {
 	const names = new Map<string, End>();
 	const end = (name: string, next: End): void => {
@@ -153,7 +153,7 @@ const ends = (acts: readonly Act[]): readonly Act[] => {
 /** So many are told one by one, as they were done. */
 const FEW = 256;
 
-/** What watchers are told, in that order. @param acts as they were done */
+/** The acts that watchers are told of, in that order. @param acts as they were done */
 export const toldOf = (acts: readonly Act[]): readonly Act[] => {
 	const all = withoutRepetitions(acts);
 	return all.length <= FEW ? all : ends(all);

@@ -13,12 +13,12 @@ import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {type EchoKind, echoNameHash, encodeEcho, NO_INO} from '../overlay/echo-words.ts';
 import {type Act, isOfName, nameOf, namesOf, parentOf} from './acts.ts';
 
-/** What it is sent. */
+/** A task for this process. */
 export interface EchoTask {
 	readonly acts: readonly Act[];
 }
 
-/** What it says: who it is, once, and when a task is done. */
+/** This process reports its number once, and then the end of each task. */
 export type EchoAnswer =
 	| {readonly kind: 'ready'; readonly pid: number}
 	/** Undefined: what could be told was told. Else the overlay does not know this process, so nothing was done. */
@@ -27,7 +27,7 @@ export type EchoAnswer =
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 const DIRECTORY = PATH_ONLY | O.DIRECTORY;
 const TO_WRITE = O.WRONLY | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC;
-/** What the overlay takes for "as it is". */
+/** The overlay takes this time for "unchanged". */
 const ANY_TIME = {sec: 0n, nsec: 0};
 
 /** One file or directory, by its name in a directory that is open: no other name is asked for during an act. */
@@ -63,7 +63,7 @@ class Echoing {
 	}
 
 	/**
-	 * What can't be repeated, as in a directory that is gone with all that was in it, nobody watches any more.
+	 * Repeats one act. An act that fails is dropped: as a rule its directory is gone, and has no watchers any more.
 	 * @returns false: the overlay does not listen
 	 */
 	run(act: Act): boolean {
@@ -74,7 +74,7 @@ class Echoing {
 		const to = act.kind === 'move' ? this.#placeOf(act.to) : undefined;
 		const isHeard = this.#repeat(act, at, to);
 		if (!isHeard || !('isDirectory' in act) || !act.isDirectory) return isHeard;
-		// The kernel may have known the directory that has the name by now. Who works in it gets its path back when the name is looked up.
+		// The kernel may know the directory that has the name now. A lookup gives a process that works in it its path back.
 		if (!this.say('place')) return false;
 		for (const place of [at, to]) if (place !== undefined) lookAgain(place.directory, place.name);
 		// Paths may lead to other directories now.

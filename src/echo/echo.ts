@@ -12,9 +12,9 @@ import {Reactions} from './reactions.ts';
 import {Repeater} from './repeater.ts';
 import {findWatched, NOBODY, type Watched} from './watch-list.ts';
 
-// What other nodes may have changed while nobody could read their journals, told from how directories are now.
+// While no journal could be read, other nodes may have changed files. The present state of the directories tells which.
 
-/** Clocks of nodes and servers differ. What is told once more does no harm. */
+/** Clocks of nodes and servers differ. An event too many does no harm. */
 const MARGIN_MS = 10_000;
 /** In the root; nobody sees it there. */
 const MACHINERY = '.hekafs';
@@ -55,7 +55,7 @@ export const missedIn = async (
 		there.add(name);
 		if (path === MACHINERY || changedMs < sinceMs - MARGIN_MS) return [];
 		const watched = known.get(name);
-		// Who watches the former file itself would hear nothing of this one.
+		// A watcher of the former file would hear nothing of this one.
 		const isReplaced = watched !== undefined && watched.ino !== ino;
 		const appeared: readonly Act[] =
 			known.has(name) && !isReplaced ? [] : [{kind: 'appear', path, isDirectory}];
@@ -83,8 +83,8 @@ const LINGER_MS = 5000;
 /** A process that was ended is not started again before. */
 const AGAIN_MS = 1000;
 /**
- * The journals tell that a file was made or emptied, and what was written to it when it is closed. Who has written nothing for so long has
- * closed it, as far as anybody can tell.
+ * The journals record at once that a file was made or emptied, and record its writes when it is closed. A file without a record of writes
+ * for this long counts as closed.
  */
 const CLOSED_MS = 2000;
 
@@ -168,7 +168,7 @@ export class Echo {
 		this.#repeater = undefined;
 	}
 
-	/** What users of other nodes have changed. */
+	/** Takes the changes by users of other nodes. */
 	learn(records: readonly JournalRecord[]): void {
 		if (this.#end === undefined) return;
 		const sinceMs = performance.now();
@@ -179,7 +179,7 @@ export class Echo {
 		}
 	}
 
-	/** What this node's users have changed. */
+	/** Takes the changes by this node's users. */
 	learnOwn(records: readonly JournalRecord[]): void {
 		void this.#reactions.wrote(records, performance.now());
 	}
@@ -258,7 +258,7 @@ export class Echo {
 		return this.#repeater;
 	}
 
-	/** What may have changed is told as if it had: once for each file. */
+	/** Reports each file that may have changed as changed, once. */
 	async #findMissed(overlay: EchoOverlay, missingSinceMs: number): Promise<void> {
 		const files = this.#o.files();
 		if (files === undefined) return;
@@ -285,7 +285,7 @@ export class Echo {
 		this.#missingSinceMs = undefined;
 	}
 
-	/** Takes what concerns a watcher. What concerns none of those that are known waits until it was looked for others. */
+	/** Takes the acts that concern a known watcher. The others wait for the next search for watchers. */
 	#takeConcerning(nowMs: number): readonly Act[] {
 		for (const [path, sinceMs] of this.#unclosed) {
 			if (sinceMs > nowMs - CLOSED_MS) break;
@@ -301,7 +301,7 @@ export class Echo {
 			if (this.#concerns(act)) {
 				taken.push(act);
 				if ('isDirectory' in act && act.isDirectory) this.#new.set(namesOf(act).at(-1)!, nowMs);
-				// What happened to the file under its old name would be told after it has left.
+				// Earlier acts on the old name would be told after the file has left it.
 				if (act.kind === 'move') left = left.filter(({act: before}) => before.path !== act.path);
 			} else if ((this.#mayBeMore && sinceMs >= this.#lookedMs) || this.#isInNew(act)) left.push(waiting);
 			else this.#reactions.untold([act]);

@@ -7,7 +7,7 @@ import {type FileState, type JournalRecord} from '../journal/format.ts';
 import {type JournalFiles} from '../journal/ports.ts';
 import {type Act, actsOf, isOfName, namesOf} from './acts.ts';
 
-/** Who writes so soon after he was told of a change of the same file may do it because of that. */
+/** A write this soon after an event for the same file may be a reaction to that event. */
 const SOON_MS = 10_000;
 /** Larger files are always news. */
 const CONTENT_MAX_BYTES = 1 << 20;
@@ -50,8 +50,8 @@ export class Reactions {
 		{readonly content: string | undefined; readonly times: number; readonly atMs: number}
 	>();
 	/**
-	 * By path: how an equal file has taken the place of another one, which was no news. Who watches the file itself still watches the former
-	 * one, and would hear of no change any more.
+	 * By path: the acts by which an equal file has replaced another one, which was no news. A watcher of the file still watches the former
+	 * inode, and would miss all further changes.
 	 */
 	readonly #replaced = new Map<string, readonly Act[]>();
 
@@ -61,7 +61,7 @@ export class Reactions {
 		this.#isWatched = isWatched;
 	}
 
-	/** What this node's programs have changed. Never rejects. */
+	/** Takes the changes by this node's programs. Never rejects. */
 	async wrote(records: readonly JournalRecord[], nowMs: number): Promise<void> {
 		const written = new Map(
 			records.flatMap(record =>

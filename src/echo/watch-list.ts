@@ -1,4 +1,4 @@
-/** Who watches what on a mount: read from /proc, where the kernel tells it of each inotify and fanotify descriptor. (proc_pid_fdinfo(5)) */
+/** Finds the inotify and fanotify watches on a mount. The kernel lists them in /proc for each descriptor (proc_pid_fdinfo(5)). */
 import {readdirSync, readFileSync} from 'node:fs';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
@@ -34,7 +34,7 @@ const nodeOf = (line: string): number | undefined => {
 	return bytes.readUInt32LE(0) * 2 ** 32 + bytes.readUInt32LE(4);
 };
 
-/** What the descriptor watches on the mount. Pure. @param fdinfo the text of /proc/PID/fdinfo/FD */
+/** The descriptor's watches on the mount. Pure. @param fdinfo the text of /proc/PID/fdinfo/FD */
 export const watchedIn = (fdinfo: string, {device, mountId}: WatchedMount): Watched => {
 	const nodes = new Set<number>();
 	let everything = false;
@@ -52,7 +52,7 @@ export const watchedIn = (fdinfo: string, {device, mountId}: WatchedMount): Watc
 const WATCHER = /^anon_inode:(inotify|\[fanotify\])/;
 const target = Buffer.alloc(64);
 
-/** What one process watches. It may end meanwhile. */
+/** The watches of one process, which may end meanwhile. */
 const watchedBy = (pid: string, mount: WatchedMount): readonly Watched[] => {
 	const directory = openat(AT_FDCWD, cstring(`/proc/${pid}/fd`), O.RDONLY | O.DIRECTORY | O.CLOEXEC);
 	if (directory < 0) return [];

@@ -30,7 +30,7 @@ export interface SessionPlaces extends KeptConnection {
 	readonly parked: QueuePlaces;
 }
 
-/** What a process leaves to the next, which serves the same mount. */
+/** The state that a process hands to the next one, which serves the same mount. */
 export interface LeftSession extends KeptConnection {
 	/** Requests of clients that wait for a lock, in base64. */
 	readonly waiting: readonly string[];
@@ -38,7 +38,7 @@ export interface LeftSession extends KeptConnection {
 	readonly killed?: Unanswered;
 }
 
-/** What is known of the requests that a killed process had read. Only kernels before 6.9 need it. */
+/** The requests that a killed process had read, as far as they are known. Only kernels before 6.9 need them. */
 interface Unanswered {
 	/** As `Control.lastRequests`. */
 	readonly last: readonly bigint[];

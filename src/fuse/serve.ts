@@ -14,7 +14,7 @@ import {RequestBuffer, type ParseFailure} from './wire/request.ts';
 import {ERRNO, errnoName} from '../posix/errno.ts';
 import {read, write} from '../posix/files.ts';
 
-/** What the session hands to each of its workers as `workerData.fuse`. */
+/** The session hands this to each of its workers as `workerData.fuse`. */
 export interface WorkerContext {
 	/** Descriptor of /dev/fuse. */
 	readonly fd: number;

@@ -137,7 +137,7 @@ export interface Session extends AsyncDisposable {
 	readonly closed: Promise<EndReason>;
 	readonly notifier: Notifier;
 	stats(): SessionStats;
-	/** What was answered since the start, by opcode. */
+	/** Counts of the answers since the start, by opcode. */
 	tallied(): readonly Tallied[];
 	/**
 	 * Answers what was read, and reads no more: the kernel keeps further requests until `goOn`, or for the next process.
@@ -400,7 +400,7 @@ class FuseSession implements Session {
 			if (!this.#connection.abort()) await umount(MNT.FORCE | MNT.DETACH);
 		}
 		if (result === -ERRNO.ETIMEDOUT) await umount(MNT.DETACH);
-		// Whatever has failed above, no dead mount stays. The connection is aborted, so this can't block.
+		// No dead mount stays, even after a failure above. The connection is aborted, so this can't block.
 		if (connectionAt(mountpoint) === this.connection) tearDown(mountpoint, this.#connection);
 	}
 

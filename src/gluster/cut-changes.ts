@@ -1,5 +1,5 @@
 /**
- * What a brick keeps of changes that a power failure, a full disk or the death of a client has cut off: marks that GlusterFS never removes,
+ * Traces on a brick of changes that a power failure, a full disk or the death of a client has cut off: marks that GlusterFS never removes,
  * and half-made files.
  */
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';

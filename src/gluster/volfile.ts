@@ -185,8 +185,8 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			},
 			subvolumes: ['posix'],
 		},
-		// Right above the translators that may wait for the disk. What works in memory, such as the locks of each change, stays in one
-		// thread (ADR-0066).
+		// Right above the translators that may wait for the disk. Translators that work in memory, such as locks, stay in one thread
+		// (ADR-0066).
 		{name: 'iot', type: 'performance/io-threads', options: IO_THREADS, subvolumes: ['durable']},
 		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['iot']},
 		{name: 'locks', type: 'features/locks', options: {}, subvolumes: ['acl']},

@@ -52,7 +52,10 @@ export class NamedAddresses {
 	readonly #known = new Map<string, ReadonlyMap<string, number>>();
 	/** Lookups under way, one for each name: few run at once, and a silent name server holds up each of them for seconds. */
 	readonly #asking = new Map<string, Promise<void>>();
-	/** What names led to before this process began. It holds for those that don't resolve, as on a machine that starts before its name server. */
+	/**
+	 * The addresses of the names before this process began. They hold for names that don't resolve, as on a machine that starts before its
+	 * name server.
+	 */
 	#former: ReadonlyMap<string, readonly string[]>;
 	#names: readonly string[] = [];
 	#look: {readonly names: string; readonly atMs: number; readonly done: Promise<void>} | undefined;
@@ -186,7 +189,7 @@ export class Admission {
 		if (admitted?.epoch !== set.epoch) return wanted;
 		const nowMs = this.#o.nowMs();
 		if (admitted.addresses.join() === wanted.join()) {
-			// Who need not restart in this round has no turn left in it, either.
+			// A brick that need not restart in this round gives up its turn in it.
 			this.#upToDateMs = nowMs;
 			return wanted;
 		}

@@ -59,7 +59,7 @@ export const retiredState = (
 const AGREE_LIMIT_MS = 25_000;
 const AGREE_POLL_MS = 50;
 
-/** What was seen through a mount, and what it means. */
+/** A look through a mount, and the verdict on it. */
 export interface Judged {
 	readonly look: Look;
 	readonly verdict: Verdict;

@@ -1,6 +1,6 @@
 /**
- * What every node must confirm before one of them is `healthy`: all bricks know its locks, so that the next server may be restarted
- * (ADR-0070), and its brick has no change that a power cut left half-made (ADR-0069).
+ * The conditions that every node must confirm before one of them is `healthy`. All bricks know the node's locks, so that the next server
+ * may be restarted (ADR-0070). The node's brick has no change that a power cut left half-made (ADR-0069).
  */
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';

@@ -92,7 +92,7 @@ export const untilAtRest = async (
 	}
 };
 
-/** What discovery has found, as far as the planners need it. */
+/** The results of discovery that the planners need. */
 export interface Findings {
 	readonly members: readonly Member[] | null;
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
@@ -158,7 +158,7 @@ export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}
 			zeros = heals.pending === 0 && heals.unreachable === 0 ? zeros + 1 : 0;
 			progress('filling the new server', done, done + heals.pending);
 		}
-		// What nobody could count may be many.
+		// Heals that could not be counted may be many.
 		if (heals === undefined || heals.pending > FEW || heals.unreachable > 0) manyAtMs = ports.now();
 		if (zeros < 2) await sleep(ports, restMs);
 	}

@@ -1,4 +1,4 @@
-/** What the loop corrects by itself when this node is not as it should be: a pure choice, then one action. */
+/** The loop's own corrections of this node: a pure choice, then one action. */
 import {inOneLine, errorCodeOf, HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';

@@ -115,7 +115,7 @@ const healReasons = (heals: Heals | undefined): readonly Reason[] => {
 	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
 };
 
-/** What servers that are down report as the reason: that helps more than "start hekafsd there". */
+/** The reasons that servers report for their bricks being down. They help more than "start hekafsd there". */
 const explained = ({bricksDown}: Facts, set: ServerSet, up: ReadonlySet<NodeUuid>): readonly Reason[] =>
 	set.servers
 		.filter(({uuid}) => !up.has(uuid) && bricksDown.has(uuid))

@@ -57,7 +57,7 @@ export interface GlusterPortsOptions {
 	readonly joinedPort: () => number | undefined;
 	/** Names and addresses of all members, which the brick admits; undefined while glusterd does not tell. */
 	readonly memberAddresses: () => readonly string[] | undefined;
-	/** What this node's glusterd calls a member; undefined if it does not know the member. */
+	/** A member's name at this node's glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
 	/** Undefined: no TLS. */
 	readonly tls: TlsFiles | undefined;
@@ -231,7 +231,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		await startBrick({
 			...this.#brick(set, directory, await this.#admission.start(set)),
 			whileStopped: async () => {
-				// glusterfsd refuses any other directory, and says why. What is in there is not ours.
+				// glusterfsd refuses any other directory, and says why. Its content is not ours.
 				if (checkBrick(directory, set.filesystemId).kind !== 'ok') return;
 				// Before marks are taken away, which makes their directories the last ones that were changed.
 				await oncePerBoot(path.join(this.#o.runDirectory, 'looked-through'), async () =>

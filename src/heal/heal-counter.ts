@@ -156,7 +156,7 @@ export class HealCounter {
 		const settle = clean
 			? this.#zeros >= AGREEING_COUNTS || this.#settled?.pending === 0
 			: this.#nonZeros >= AGREEING_COUNTS && !this.#isOnlyLate(heals);
-		// What a server lacks that is away can't be healed before it is back, and that is a disturbance.
+		// An absent server can't be healed before it returns, and its return starts a new count.
 		const restMs = restAfterCount(tookMs, clean);
 		this.#awayRestMs =
 			heals.unreachable > 0 ? Math.min(QUIET_INTERVAL_MS, Math.max(restMs, 2 * this.#awayRestMs)) : 0;

@@ -1,4 +1,4 @@
-/** What discovery has found, as far as the loop needs it. */
+/** The results of discovery that the loop needs. */
 import {type FilesystemId, type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';

@@ -84,7 +84,7 @@ export class Loop {
 		this.#reads = new Reads(options.node);
 		this.#heals = new HealCounter(options.mend);
 		options.node.switched = () => {
-			this.#heals.disturb(); // What was counted in another set means nothing.
+			this.#heals.disturb(); // A count from another set means nothing.
 			this.#moveGate();
 		};
 		this.#decision = decide(this.#facts());

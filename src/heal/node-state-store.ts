@@ -1,4 +1,4 @@
-/** What this node remembers over a restart: its state file, its copy of the cluster's secret, and its own UUID if glusterd has none. */
+/** This node's state over a restart: its state file, its copy of the cluster's secret, and its own UUID if glusterd has none. */
 import {randomUUID} from 'node:crypto';
 import {chmodSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
 import path from 'node:path';

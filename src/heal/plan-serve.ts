@@ -167,7 +167,7 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 			{kind: 'lock'},
 			{kind: 'requireHealthy', except: undefined},
 			{kind: 'writeChange', change},
-			// Whatever can be done before writers have to wait is done before.
+			// These steps come first, since writers need not wait for them.
 			{kind: 'prepareBrick'},
 			{kind: 'announce', members},
 			{kind: 'closeGate'},

@@ -61,7 +61,7 @@ export type Step =
 	/** Moves this node's brick out of the way, keeping what is in it (P7). */
 	| {readonly kind: 'setBrickAside'; readonly directory: string};
 
-/** What the planners look at: this node, what other nodes have reported, and what it sees through its mount. */
+/** The planners' input: this node, the reports of other nodes, and the look through its mount. */
 export interface ClusterObservation {
 	/** ISO 8601, for records. */
 	readonly now: string;
@@ -90,7 +90,7 @@ export interface Plan {
 	/** The change on which the servers of the old set decide; undefined when the filesystem is founded. */
 	readonly change: SetChange | undefined;
 	readonly steps: readonly Step[];
-	/** What the operator should know, though the change is made. */
+	/** Warnings for the operator; the change is made all the same. */
 	readonly warnings: readonly string[];
 }
 

@@ -134,7 +134,7 @@ export interface CopiesSeen {
 	readonly complete: boolean;
 }
 
-/** What the loop needs of the overlay. */
+/** The part of the overlay that the loop controls. */
 export interface OverlayControl {
 	/** @param heldFrom as in the overlay's method */
 	switchTo(

@@ -91,7 +91,7 @@ export class Reads {
 			answeredMsAgo: ports.overlay.mountAnsweredMsAgo(),
 			silentForMs: ports.now() - answeredAtMs,
 			isCopyChecked: isChecked,
-			// Who has a lock must read what its holder before has written, which the copy may lack for a moment.
+			// The holder of a lock must read the previous holder's writes, which the copy may lack for a moment.
 			complete: complete && !ports.overlay.hasLocks(),
 			ownServer: ownServer(this.#node),
 		});

@@ -162,6 +162,6 @@ export const dropBrick = async (node: Node, directory: string): Promise<string |
 		});
 	});
 
-/** What people are told of a brick after that. @param kept as `dropBrick` returns it */
+/** Tells the admin where a dropped brick is. @param kept as `dropBrick` returns it */
 export const whereKept = (kept: string | undefined): string =>
 	kept === undefined ? 'nothing is left of the brick' : `the brick is kept in ${kept}`;

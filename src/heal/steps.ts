@@ -33,7 +33,7 @@ import {
 	writeRecord,
 } from './store.ts';
 
-/** What the steps of one change share while it is carried out. */
+/** The state that the steps of one change share. */
 export interface ChangeContext {
 	readonly node: Node;
 	readonly progress: (text: string, done?: number, total?: number) => void;
@@ -532,7 +532,7 @@ const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[])
 	const results = await Promise.allSettled(
 		members.map(async peer => context.node.ports.peers.post(peer, {kind: 'adopt', set: context.to}, secret)),
 	);
-	// Who has not joined yet has no locks, and mounts the new set first.
+	// A node that has not joined yet has no locks, and mounts the new set first.
 	const late = results.filter(
 		result => result.status === 'rejected' && errorCodeOf(result.reason) !== 'HEKAFS_NOT_JOINED',
 	);

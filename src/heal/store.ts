@@ -14,7 +14,7 @@ import {
 } from '../membership/marker.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 
-/** What heal/ does in a mount. */
+/** The calls that heal/ makes in a mount. */
 export type Store = Pick<
 	Directory,
 	| 'chown'

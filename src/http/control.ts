@@ -63,7 +63,7 @@ export interface ControlResult {
 	readonly health?: 'healthy' | 'degraded' | 'refusing';
 }
 
-/** What the daemon would do now, and why. */
+/** The daemon's next action, and the reason. */
 export interface PlanView {
 	/** One sentence. */
 	readonly summary: string;
@@ -137,7 +137,7 @@ export type QuarantineRequest =
 	| {readonly action: 'read'; readonly id: string}
 	| {readonly action: 'purge'; readonly ids: readonly string[]};
 
-/** What a hekafsd leaves to the next one (ADR-0080); afterwards an empty file, whose time says when that was. */
+/** The file with the state for the next hekafsd (ADR-0080). Afterwards it is empty, and its time is that of the handover. */
 export const leftIn = (run: string): string => path.join(run, 'left.json');
 
 export interface ControlOperations {

@@ -89,7 +89,7 @@ export const postSigned = async (
 /** Longer than a brick's stop and start, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
 
-/** For this long hekafsd may not listen while another one takes its place (ADR-0080). Who is asked here has answered just before. */
+/** For this long hekafsd may not listen while another one takes its place (ADR-0080). The nodes that are asked here have just answered. */
 const RENEWAL_MS = 3000;
 const AGAIN_MS = 100;
 

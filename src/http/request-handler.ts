@@ -54,7 +54,10 @@ const debug = createDebug('hekafs:http');
 
 /** How often a long answer shows that the daemon is alive. */
 const HEARTBEAT_MS = 2000;
-/** Whoever has so much left to read, and takes no whole write for so many heartbeats, is cut off. The old records of a log are one write. */
+/**
+ * A reader is cut off when this much is unread and it takes no whole write for this many heartbeats. The old records of a log are one
+ * write.
+ */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const STUCK_BEATS = 300;
 /** A peer's request is abandoned after this time. */

@@ -19,7 +19,7 @@ export const HEADERS = {
 	signature: 'x-hekafs-signature',
 } as const;
 
-/** What a signature covers besides time and nonce. */
+/** The parts of a request that a signature covers, besides time and nonce. */
 export interface SignedContent {
 	readonly method: string;
 	readonly path: string;

@@ -70,8 +70,8 @@ interface Frames {
 	/** Bytes up to the end of the last whole frame. */
 	readonly used: number;
 	/**
-	 * What follows. `end`: nothing. `short`: perhaps the beginning of a frame that is still being written. `broken`: bytes that can't
-	 * become a frame.
+	 * The bytes after the last frame. `end`: none. `short`: perhaps the beginning of a frame that is still being written. `broken`: bytes
+	 * that can't become a frame.
 	 */
 	readonly rest: 'end' | 'short' | 'broken';
 }

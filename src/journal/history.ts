@@ -23,7 +23,7 @@ export const HISTORY_SLACK_BYTES = 4 * 1024 * 1024;
  * reads none of more than 2 MiB.
  */
 const INDEX_MAX_BYTES = 1.75 * 1024 * 1024;
-/** What a version takes in the index beside its path, at most. */
+/** The most bytes that a version takes in the index, besides its path. */
 const VERSION_BYTES = 115;
 
 /** How many files are looked up in one call, which has a deadline. */

@@ -35,8 +35,8 @@ export class JournalCounter {
 
 	/**
 	 * @param directory hekafsd's --state
-	 * @param nowMs where a run begins at least: above all numbers that were used, which are fewer than one a millisecond. What is kept may be older
-	 * than the last run, as after a snapshot of the machine was put back
+	 * @param nowMs the lowest first number of a run. It is above all used numbers, of which there are fewer than one a millisecond. The file
+	 * may be older than the last run, as after a rollback of the machine
 	 */
 	constructor(directory: string, nowMs: number = Date.now()) {
 		this.#file = path.join(directory, FILE);

@@ -10,7 +10,7 @@ import {type VersionVector} from './vector.ts';
 /** A name is asked for with a slash before it: inode numbers have none. */
 export const askedName = (path: Uint8Array): string => `/${nameOf(path)}`;
 
-/** What a record tells of a file or a name. */
+/** The last record's facts about a file or a name. */
 interface LastWord {
 	/** Whether the file was removed, or has left the name. */
 	readonly isGone: boolean;

@@ -160,7 +160,7 @@ export class FormerNames {
 	of(ino: string, name: string): string | undefined {
 		const former = this.#formerOf(ino, name);
 		const sinceMs = Math.min(...(this.#steps.get(ino) ?? []).map(({timeMs}) => timeMs));
-		// Who renames a directory above one name gives the file another one, of which there is no record.
+		// The rename of a directory above gives the file another path, of which there is no record.
 		const isMoved = this.#directories.some(
 			each => each.timeMs >= sinceMs && [name, former].some(one => one?.startsWith(`${each.name}/`)),
 		);

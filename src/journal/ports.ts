@@ -3,7 +3,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import {type Directory} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
 
-/** What the journal and the history do in a mount. */
+/** The calls that the journal and the history make in a mount. */
 export type JournalFiles = Pick<
 	Directory,
 	| 'append'

@@ -1,4 +1,4 @@
-/** What a node remembers of the filesystem over a restart: `state.json` in its state directory. Format and parser, pure. */
+/** A node's state over a restart: `state.json` in its state directory. Format and parser, pure. */
 import * as z from 'zod';
 import {plainChange, type SetChange, setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';

@@ -31,7 +31,7 @@ export interface ReachRequest {
 }
 
 export interface ReachAnswer {
-	/** What the answering node calls the one that asks; null when it does not know it. */
+	/** The asking node's name at the answering one; null when that does not know it. */
 	readonly called: string | null;
 	readonly ports: readonly PortSeen[];
 	/** The version of its GlusterFS; null when there is none that answers. */

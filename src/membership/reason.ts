@@ -34,9 +34,9 @@ export const MAX_REASON_LENGTH = 2000;
 
 export interface Reason {
 	readonly code: ReasonCode;
-	/** What is wrong, naming the thing it is about (a node, a marker file). */
+	/** The problem, with the name of the node or marker file. */
 	readonly text: string;
-	/** What the reader can do. */
+	/** Advice for the reader. */
 	readonly remedy: string;
 }
 

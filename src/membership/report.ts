@@ -115,7 +115,7 @@ export interface StatusReport {
 	readonly heals: {readonly pending: number; readonly splitBrain: number} | null;
 	/** This node's verified copy; null when it keeps none. */
 	readonly copy: CopyReport | null;
-	/** What validators and hooks this node has; null when there are none. */
+	/** This node's validators and hooks; null when there are none. */
 	readonly plugins: PluginsReport | null;
 	/** The times of the last changes of the servers' bricks, as this config server remembers them. */
 	readonly clocks?: readonly ServerClock[] | undefined;

@@ -26,7 +26,7 @@ export interface MountView {
 	readonly markers: readonly MarkerRead[];
 }
 
-/** What is wrong with one marker, compared with the mounted set. */
+/** Compares one marker with the mounted set. @returns undefined when they agree */
 const judgeMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
 	if (read.kind === 'invalid') return reasonFor.markerInvalid(read.name, read.problem);
 	const {name, marker} = read;

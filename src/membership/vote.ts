@@ -23,7 +23,7 @@ export interface Pending {
 	readonly accepted: Accepted | null;
 }
 
-/** What a server remembers, on its disk, of the decisions on the set after its own. */
+/** A server's record, on its disk, of the decisions on the set after its own. */
 export interface Voter {
 	readonly set: ServerSet;
 	/** All attempts up to this one are over without effect: none was or will be decided. */

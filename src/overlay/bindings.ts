@@ -171,7 +171,10 @@ export class Bindings {
 		return results.find(result => result < 0 && result !== -EBADF) ?? 0;
 	}
 
-	/** A file that has left its name is looked for SEARCHES times: a search that takes long is cut short. Whoever holds a lock on one that is gone is asked about it again and again. */
+	/**
+	 * A file that has left its name is searched for at most SEARCHES times, since a long search is cut short. Without that limit, each check
+	 * of a lock on a removed file would search again.
+	 */
 	#openFile({fh, nodeid}: Handle, generation: number, flags: number): number {
 		if (this.#gone.generation !== generation) this.#gone = {generation, searches: new Map()};
 		const searches = this.#gone.searches.get(fh) ?? 0;

@@ -27,7 +27,7 @@ export class CommitRules {
 		return Atomics.load(this.#words, LENGTH) > 0;
 	}
 
-	/** What was published last. */
+	/** The patterns that were published last. */
 	get patterns(): readonly string[] {
 		const text = Buffer.from(this.#text.subarray(0, Atomics.load(this.#words, LENGTH))).toString();
 		return text === '' ? [] : text.split('\n');

@@ -264,7 +264,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 		),
 		read: choose(mount.read, copy.read),
 		lseek: choose(mount.lseek, copy.lseek),
-		// Ends locks, whatever serves. What was written before had reached the servers or failed then.
+		// Ends locks, whether the mount or the copy serves. Earlier writes have reached the servers or have failed already.
 		flush(...args) {
 			const result = mount.flush(...args);
 			return result === COPY_SERVES ? 0 : result;
@@ -278,7 +278,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 		getlk: choose(mount.getlk, copy.getlk),
 		setlk: choose((caller, nodeid, lock) => {
 			const result = mount.setlk(caller, nodeid, lock);
-			// Whoever gives a lock back while the servers are away must not get it again with them.
+			// A lock that is released while the servers are away must not be taken again when they return.
 			return lock.type === F.UNLCK && isLost(result) ? copy.setlk(caller, nodeid, lock) : result;
 		}, copy.setlk),
 	};

@@ -69,8 +69,8 @@ export class LeftNames {
 	}
 
 	/**
-	 * Whether the file has left that name, and a server may not know it. What was renamed long before a server went is everywhere: if the name
-	 * is there, another node has given it to the file again.
+	 * Whether the file has left that name, and a server may not know it. All servers know a rename from long before one of them went: if the
+	 * name exists then, another node has given it to the file again.
 	 * @param wholeAtS when all servers were last whole
 	 */
 	has(ino: bigint, place: Dentry, wholeAtS: number): boolean {

@@ -1,6 +1,6 @@
 /**
- * What a hekafsd leaves to the next one, which serves the same mount in the same process after execve(2): the session, and the tables without
- * which nobody could go on with what he has open. All else is only remembered to save questions. (ADR-0080)
+ * The overlay's state for the next hekafsd, which serves the same mount after execve(2): the session, and the tables that open files need.
+ * All other tables are caches. (ADR-0080)
  */
 import {type LeftSession} from '../fuse/killed-session.ts';
 import {errnoName} from '../posix/errno.ts';
@@ -182,14 +182,14 @@ export const recordsOfTables = (
 ): Omit<LeftOverlay, 'session'> | undefined => {
 	const handles = recordsOf(state);
 	if (handles === undefined) return undefined;
-	// What was written through them so far is recorded now: the next process counts anew.
+	// Their writes so far are recorded now: the next process counts anew.
 	const recorder = new Recorder(ring, inodes, writes);
 	for (const {fh, nodeid} of handles) recorder.closed(nodeid, fh);
 	const staged = stagedRecordsOf(state.staging, handles);
 	return {nodes: inodes.records(), handles, staged, ...otherRecords(state, root)};
 };
 
-/** What is known besides files and names. */
+/** The records that are neither of files nor of names. */
 export const otherRecords = (
 	{connections, echo}: Pick<SharedState, 'connections' | 'echo'>,
 	root: CurrentRoot,

@@ -244,7 +244,7 @@ export class Nodes {
 	 */
 	openFile(nodeid: number, generation: number, flags: number, into: Buffer): number {
 		const opened = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
-			// What is appended must not go to a file that another node has just renamed, to work it off.
+			// An append must not go to a file that another node has just renamed in order to process it.
 			const asked =
 				(flags & O.APPEND) === 0
 					? this.#askInDoubt(directory, parent, name)

@@ -34,7 +34,7 @@ import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 // Options of `mountOverlay`.
 
 export interface OverlayOptions {
-	/** What the hekafsd before has left; undefined: the filesystem is mounted anew. */
+	/** The previous hekafsd's state; undefined: the filesystem is mounted anew. */
 	readonly left?: LeftOverlay | undefined;
 	readonly mountpoint: string;
 	readonly gateBuffer: SharedArrayBuffer;
@@ -414,7 +414,7 @@ class MountedOverlay implements Overlay {
 	learn(records: readonly JournalRecord[]): void {
 		for (const {operation, path, to, errno, after} of records) {
 			if (to === null || errno !== 0 || after === null) continue;
-			// Who links a file wants both names.
+			// After a link, both names are wanted.
 			for (const name of operation === 'rename' ? [to] : [to, path])
 				if (name !== null) this.#tables.left.givenElsewhere(BigInt(`0x${after.ino}`), name);
 		}

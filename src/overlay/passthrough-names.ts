@@ -165,7 +165,7 @@ const isHalfDone = (first: Tried, now: Tried): boolean =>
 
 export const nameOperations = (ctx: Context): NameOperations => {
 	const {guard, nodes, inodes} = ctx;
-	/** What a killed process knew of the name. The kernel had looked it up before it asked for the change. */
+	/** The file that a killed process knew under the name. The kernel had looked the name up before it asked for the change. */
 	const knownBefore = (parent: number, name: Buffer): FileAtName => {
 		const nodeid = inodes.nodeAt(parent, name);
 		const isDirectory = nodeid !== 0 && inodes.typeOf(nodeid) === S_IFDIR;
@@ -418,7 +418,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				const result = statDescriptor(fd, ctx.statx);
 				if (result < 0) return result;
 				const ino = ctx.statx.readBigUInt64LE(STATX.ino);
-				// Who links a file by a name wants both.
+				// After a link, both names are wanted.
 				for (const place of [inodes.placeOf(nodeid), {parent: newParent, name: newName}])
 					if (place !== undefined) ctx.left.given(ino, place);
 				return ctx.entry(newParent, newName);

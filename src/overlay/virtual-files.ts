@@ -189,7 +189,7 @@ export class VirtualFiles {
 
 // Sends each request either to the virtual files or to the backing's operations.
 
-/** What statfs says about the virtual directory: a file system without room. */
+/** The answer of statfs for the virtual directory: a filesystem without room. */
 const NO_SPACE: StatfsReply = {
 	blocks: 0n,
 	bfree: 0n,

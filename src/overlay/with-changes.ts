@@ -1,6 +1,6 @@
 /**
- * Around the operations on the mount: after each change, and before the client gets its answer, all who must know are told. These are the
- * caches of this node (ADR-0040, ADR-0071), the journal, and the copy that serves reads without a quorum.
+ * Reports each change on the mount before the client gets its answer. The listeners are the caches of this node (ADR-0040, ADR-0071), the
+ * journal, and the copy that serves reads without a quorum.
  */
 import {type ChangedRing} from '../copy/changed-ring.ts';
 import {type Caller, type FilesystemOps, type SetAttr} from '../fuse/filesystem.ts';
@@ -53,7 +53,7 @@ const settingOf = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => 
 	return atime === undefined && mtime === undefined ? 'chown' : 'utimes';
 };
 
-/** What the operations below tell the listeners. */
+/** Tells the listeners of each change that the operations below make. */
 class ChangeNotifier {
 	readonly #l: Listeners;
 

@@ -1,6 +1,6 @@
 /**
  * Answers the process that repeats other nodes' changes through the mount, so that the kernel tells this node's watchers of them
- * (ADR-0078). What it asks is answered as anybody is, truly: the kernel keeps the answers for all. What it changes is changed nowhere.
+ * (ADR-0078). Its lookups get true answers, since the kernel caches them for all users. Its changes reach no file.
  */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {
@@ -111,7 +111,7 @@ class EchoAnswers {
 		if (kind !== 'move') return this.#seen(caller, parent, name, kind);
 		if (echoNameHash(this.#parts.inoOf(parent), name) >>> 0 === this.#cells[FROM]! >>> 0)
 			return this.#known(caller, this.#cells[SOURCE]!);
-		// What the renamed file has replaced: whoever watches that is told of its end.
+		// The file that the renamed one has replaced. Its watchers are told of its end.
 		const replaced = this.#parts.inodes.lastNamed(parent, name, this.#cells[SOURCE]);
 		return replaced === 0 || this.#isDirectory(replaced) ? -ERRNO.ENOENT : this.#known(caller, replaced);
 	}
@@ -180,8 +180,8 @@ class EchoAnswers {
 	}
 
 	/**
-	 * Of a file that is gone. Who has it open reads on from the kernel's pages (ADR-0045), which the kernel drops when size or time stamps
-	 * change.
+	 * The attributes of a removed file. A process that has it open reads on from the kernel's pages (ADR-0045), which the kernel drops when
+	 * size or time stamps change.
 	 */
 	#last(nodeid: number): Attributes & {readonly attrTimeoutMs: number} {
 		const {inodes, told, inoOf} = this.#parts;

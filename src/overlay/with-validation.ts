@@ -240,7 +240,7 @@ const ending = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemO
 			ops.release(caller, nodeid, fh, flockOwner);
 		},
 		setlk(caller, nodeid, lock) {
-			// Who gets the lock next is to find what was written under it. What is refused stays aside, and close(2) says so.
+			// The next holder must find the writes made under the lock. Refused content stays staged, and close(2) reports it.
 			if (lock.type === F.UNLCK) committing.commit(caller, nodeid, lock.fh);
 			return ops.setlk(caller, nodeid, lock);
 		},

@@ -167,7 +167,7 @@ interface HookOptions {
 	readonly log: (text: string) => void;
 }
 
-/** What is reported of a hook since hekafsd started. */
+/** A hook's figures since hekafsd started. */
 interface HookFacts {
 	readonly name: string;
 	readonly patterns: readonly string[];

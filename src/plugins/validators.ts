@@ -127,7 +127,7 @@ interface ValidatorsOptions {
 	readonly directory: string;
 	/** How long one content may be checked. */
 	readonly limitMs: number;
-	/** What happens to a content for which a validator gives no answer. */
+	/** Whether a content is accepted when its validator gives no answer. */
 	readonly onFailure: FailurePolicy;
 	readonly log: (text: string) => void;
 }

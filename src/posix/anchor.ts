@@ -99,7 +99,10 @@ export const placeOf = (buffer: SharedArrayBuffer): MemoryPlace => ({
 	bytes: buffer.byteLength,
 });
 
-/** What a killed process has left with its anchor. Root may look into any process; others need the same user (ptrace(2)). */
+/**
+ * The memory and descriptors that a killed process has left with its anchor. Root may look into any process; others need the same user
+ * (ptrace(2)).
+ */
 export class Remains implements Disposable {
 	readonly #memory: number;
 	readonly #process: number;

@@ -102,7 +102,7 @@ const FS_IOC_SETFLAGS = 0x40086602;
 
 /** FS_IMMUTABLE_FL: nothing can be created, changed or removed, not even by root. */
 export const FS_IMMUTABLE = 0x10;
-/** FS_SYNC_FL: a change is on the disk when the call that makes it returns. What is made in such a directory has it, too. */
+/** FS_SYNC_FL: a change is on the disk when the call that makes it returns. New files inherit the flag from their directory. */
 export const FS_SYNCHRONOUS = 0x8;
 
 const flagsCell = Buffer.alloc(8);

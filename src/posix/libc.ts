@@ -9,7 +9,7 @@ import {EIO} from './errno.ts';
  */
 const library = koffi.load(null);
 
-/** What stands for a size or an offset: bigint only where it may pass 2^53. */
+/** A size or an offset: bigint only where it may pass 2^53. */
 export type Int64 = number | bigint;
 
 /**

@@ -51,7 +51,7 @@ export const linkat = (fromDir: number, from: CString, toDir: number, to: CStrin
 /** A path on a different filesystem, which exists on every Linux. */
 export const ELSEWHERE = cstring('/proc/self');
 
-/** What the lookup has found that a linkat(2) from ELSEWHERE began with. */
+/** The result of the lookup with which a linkat(2) from ELSEWHERE began. */
 export const lookupResultOf = (linked: number): number => {
 	if (linked === -ERRNO.EEXIST) return 0;
 	return linked === -ERRNO.EXDEV || linked === -ERRNO.EROFS ? -ERRNO.ENOENT : linked;

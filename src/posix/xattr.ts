@@ -72,7 +72,7 @@ export const fgetxattr = (fd: number, name: CString, into: Buffer): number =>
 export const flistxattr = (fd: number, into: Buffer): number => checked(sysFList(fd, into, into.length));
 export const fremovexattr = (fd: number, name: CString): number => checked(sysFRemove(fd, name));
 
-// What users see of a file.
+// The extended attributes that users see.
 
 export interface Xattr {
 	readonly name: Buffer;

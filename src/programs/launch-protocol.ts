@@ -4,7 +4,7 @@ import {type ProcessIdentity} from '../posix/process-status.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
 import {type ConfinedEnd, type ConfinedOptions} from './confined.ts';
 
-/** What is to be looked after if hekafsd is killed (anchor-guard.ts). */
+/** The things to look after if hekafsd is killed (anchor-guard.ts). */
 export interface Guarded {
 	readonly hekafsd: ProcessIdentity;
 	readonly anchor: ProcessIdentity;

@@ -12,9 +12,9 @@ const EXEMPT = '-1000';
 // The name that `ps` shows.
 process.title = 'hekafsd-run';
 process.umask(Number(process.argv[2]));
-// What can't be logged, as on a full disk, is lost. Node would end the process instead.
+// A line that can't be logged, as on a full disk, is dropped. Node would end the process instead.
 process.stderr.on('error', () => undefined);
-// hekafsd may exempt itself (ADR-0081). What it starts gets what hekafsd.service has, too.
+// hekafsd may exempt itself (ADR-0081). Its programs get the score that hekafsd.service has.
 if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
 const running = new Map<number, AbortController>();

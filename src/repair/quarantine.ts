@@ -160,7 +160,7 @@ export class Quarantine {
 	readonly #staging: Staging;
 	readonly #limits: QuarantineLimits;
 	#pruneAtMs = 0;
-	/** What was too old or too much an hour ago: the clock may be wrong for a moment. */
+	/** The items that were too old or too many an hour ago: the clock may be wrong for a moment. */
 	#outdated: ReadonlySet<string> = new Set();
 
 	constructor(node: Node, staging: Staging, limits: QuarantineLimits) {

@@ -58,7 +58,7 @@ export interface SingleBricks extends AsyncDisposable {
 	copies(path: string): Promise<readonly ServerCopy[]>;
 	/** Names in a directory that lead to different files on different servers. */
 	contradictions(path: string): Promise<readonly string[]>;
-	/** What the journals of all nodes say about copies. */
+	/** Asks the journals of all nodes for the histories of these copies. */
 	told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<CopyHistories>;
 	/** Puts a copy into the quarantine. It is on the disk when this resolves. */
 	keep(loser: Loser): Promise<void>;
@@ -173,7 +173,7 @@ const contradictionsAt = async (
 
 export class SplitBrainRepair {
 	readonly #o: RepairOptions;
-	/** What the log has said last about heals that stay pending. */
+	/** The last line that was logged about heals that stay pending. */
 	#described = '';
 
 	constructor(options: RepairOptions) {

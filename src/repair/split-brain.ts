@@ -13,7 +13,7 @@ export type SplitBrainPolicy = (typeof SPLIT_BRAIN_POLICIES)[number];
  */
 export type ConflictKind = 'type' | 'gfid' | 'data' | 'metadata';
 
-/** What a server has and another one lacks, according to the first one's changelog (`trusted.afr.…`). */
+/** The changes that a server has and another one lacks, according to the first one's changelog (`trusted.afr.…`). */
 export interface Blame {
 	readonly data: number;
 	readonly metadata: number;
@@ -278,7 +278,7 @@ export const namesIn =
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
 
-/** What each server has under a name, and whom it blames for what; for the log. @param asked the servers that could be reached */
+/** Describes each server's copy under a name, and its blames, for the log. @param asked the servers that could be reached */
 export const describeCopies = (
 	copies: readonly ServerCopy[],
 	set: ServerSet,

@@ -93,7 +93,7 @@ export interface DaemonConfig {
 	/** How long versions stay in the quarantine, and how much of them. */
 	readonly quarantineDays: number;
 	readonly quarantineLimitBytes: number;
-	/** What the status page shows of changes. */
+	/** How much the status page shows of changes. */
 	readonly pageChanges: PageChanges;
 	/** Whether programs that watch files are told what other nodes change. */
 	readonly watchers: boolean;
@@ -103,7 +103,7 @@ export interface DaemonConfig {
 	readonly plugins: string;
 	/** How long a validator may check one content. */
 	readonly validatorLimitMs: number;
-	/** What happens to a content for which a validator gives no answer. */
+	/** Whether a content is accepted when its validator gives no answer. */
 	readonly validatorFailure: FailurePolicy;
 	/** The socket that hfs_config uses: `<run>/control.sock`. */
 	readonly controlSocket: string;

@@ -19,7 +19,7 @@ import {VERSION} from '../version.ts';
 
 export const DEFAULT_RUN = '/run/hekafs';
 
-/** What commander makes of the flags, before it is checked. */
+/** The flags as commander has parsed them, before they are checked. */
 export interface Flags {
 	mountpoint: string;
 	backend?: BackendConfig;

@@ -120,7 +120,7 @@ const daemonPage = (model: CommandModel): Page => ({
 	seeAlso: ['hfs_config(8)', 'mount.hekafs(8)', 'hekafs(7)', 'glusterd(8)'],
 });
 
-/** What each virtual file contains; a file without an entry does not compile. */
+/** The content of each virtual file; a file without an entry does not compile. */
 const SENTINEL_TEXTS: Record<(typeof SENTINELS)[number]['name'], string> = {
 	healthy: 'exists while writes are admitted, all servers are up and nothing is pending.',
 	writable: 'exists while writes are admitted.',

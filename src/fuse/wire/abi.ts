@@ -143,5 +143,5 @@ export const STATFS_OUT_SIZE = 80;
 export const DIRENT_SIZE = 24;
 /** Where the data of a WRITE begin: in_header and fuse_write_in. */
 export const WRITE_DATA_OFFSET = 80;
-/** What the kernel wants of a read buffer besides max_write, rounded up generously. */
+/** The room that the kernel wants in a read buffer besides max_write, rounded up generously. */
 export const READ_BUFFER_SLACK = 8192;

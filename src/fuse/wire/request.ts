@@ -25,7 +25,7 @@ interface Shape {
 
 const s = (fixed: number, names: 0 | 1 | 2 = 0, fh = 0, slash = false): Shape => ({fixed, names, fh, slash});
 
-/** What is refused by its opcode alone: the body is never looked at. */
+/** For requests that are refused by their opcode: their body is never read. */
 const UNREAD = s(0);
 
 /** The struct that each opcode carries, with the sizes that our INIT answer leads to (SETXATTR: the 8-byte one). */

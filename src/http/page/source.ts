@@ -14,7 +14,7 @@ export interface PageChange {
 	readonly names?: {readonly path: string; readonly user: string};
 }
 
-/** What the status page shows. */
+/** The content of the status page. */
 export interface PageState {
 	readonly report: StatusReport;
 	/** Valid markers that the last look has found; undefined when it has failed. */
@@ -27,7 +27,7 @@ export interface PageState {
 	readonly peerPort: number;
 }
 
-/** What readers see of changes (ADR-0034). `plain`: time, operation and node, without paths and users. */
+/** How much the page shows of changes (ADR-0034). `plain`: time, operation and node, without paths and users. */
 export const PAGE_CHANGES = ['plain', 'names', 'none'] as const;
 export type PageChanges = (typeof PAGE_CHANGES)[number];
 
