@@ -1,4 +1,4 @@
-/** The overlay's FUSE operations: virtual files are served from memory, all others by the backing. */
+/** The overlay's FUSE operations: the stages that a request passes, from the kernel down to the private mount. */
 import {type Caller, type FilesystemOps, type Name} from '../fuse/filesystem.ts';
 import {OPCODE} from '../fuse/wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -32,18 +32,9 @@ import {type Tables} from './shared-state.ts';
 import {Sources} from './sources.ts';
 import {withVersions} from './version-table.ts';
 import {VirtualFiles, withVirtual} from './virtual-files.ts';
-import {withChanges} from './with-changes.ts';
+import {type Listeners, withChanges} from './with-changes.ts';
 import {withEcho} from './with-echo.ts';
 import {withValidation} from './with-validation.ts';
-
-// Refuses flags of renameat2(2) on GlusterFS, which supports none. mv(1) tries RENAME_NOREPLACE first for each new name, then renames
-// without it. That try changes nothing: it is refused before a validator runs, and leaves no record of a failure.
-
-export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
-	...ops,
-	rename: (caller, parent, name, newParent, newName, flags) =>
-		flags !== 0 && root.isFuse ? -ERRNO.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
-});
 
 export interface FilesystemOptions {
 	readonly tables: Tables;
@@ -70,39 +61,162 @@ export interface FilesystemOptions {
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
 }
 
-/** Requests that release something. They must do so even while all others are answered from memory. */
-const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
-const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
+/** A stage answers the requests that are its business, and hands all others to the next one. */
+type Stage = (next: FilesystemOps) => FilesystemOps;
 
-/** How long the root thread may take to log a lost lock. */
-const LOSS_LOGGED_MS = 500;
+/** The operations of one thread. A request passes the stages from top to bottom. */
+export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
+	const {tables, freshness, onControl} = options;
+	const {inodes, handles, root, board, told, versions} = tables;
+	const parts = partsOf(options);
+	const {ctx, guard, inoOf} = parts;
+	const stages: readonly Stage[] = [
+		// Users can't take the last handles and locks from root.
+		next => withHandleLimits(next, handles),
+		// The process that repeats other nodes' changes for watchers changes no file.
+		next => withEcho(next, {cells: options.echo, inodes, inoOf, freshness, told}),
+		// `.hekafs/` is answered from memory.
+		next => withVirtual(next, new VirtualFiles({board, handles, guard, onControl})),
+		// GlusterFS knows no flags of renameat2(2).
+		next => withRenameFlags(next, root),
+		// Validators check a file's new content before it goes further.
+		next => withValidationIfWanted(next, options, parts),
+		// A file's version is an extended attribute that the backing does not have.
+		next => withVersions(next, tables.inoOf, versions),
+		// Without a quorum, reads come from this node's copy.
+		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory), inoOf), root),
+		// The caches, the journal and the copy hear of each change before the client does.
+		next => withChanges(next, listenersOf(options, parts)),
+	];
+	// At the bottom, each mutation passes the gate (guard.ts) and becomes the same system call in the private mount (passthrough/).
+	return stages.reduceRight((next, stage) => stage(next), passthrough(options, parts));
+};
 
-/** Puts the validators in front, if there are any. */
-const withValidators = (
+const withHandleLimits = (ops: FilesystemOps, handles: Tables['handles']): FilesystemOps => {
+	const isFull = ({uid}: Caller): boolean => uid !== 0 && handles.isFullForUsers;
+	return {
+		...ops,
+		open: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.open(caller, ...rest)),
+		opendir: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.opendir(caller, ...rest)),
+		create: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.create(caller, ...rest)),
+		setlk: (caller, nodeid, lock) =>
+			caller.uid !== 0 && !lock.flock && lock.type !== F.UNLCK && handles.isFullForLocks
+				? -ERRNO.ENOLCK
+				: ops.setlk(caller, nodeid, lock),
+		tmpfile: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : ops.tmpfile(caller, ...rest)),
+	};
+};
+
+/**
+ * Refuses flags of renameat2(2) on GlusterFS. mv(1) tries RENAME_NOREPLACE first for each new name, then renames without it. So that try
+ * is refused before a validator runs, and leaves no record of a failure.
+ */
+export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
+	...ops,
+	rename: (caller, parent, name, newParent, newName, flags) =>
+		flags !== 0 && root.isFuse ? -ERRNO.EINVAL : ops.rename(caller, parent, name, newParent, newName, flags),
+});
+
+const withValidationIfWanted = (
 	ops: FilesystemOps,
 	{onValidation, dropAttributes, tables}: FilesystemOptions,
-	mount: ConstructorParameters<typeof Sources>[0],
+	{guard, nodes, bindings}: ThreadParts,
 ): FilesystemOps => {
 	if (onValidation === undefined) return ops;
 	const {staging, rules, writers, inodes} = tables;
 	const asking = new Asking(onValidation, dropAttributes);
-	const sources = new Sources(mount);
-	const committing = new Committing({
-		ops,
-		staging,
-		rules,
-		sources,
-		asking,
-		inodes,
-		writers,
-		guard: mount.guard,
-	});
-	return withValidation(ops, {staging, committing, sources, asking, guard: mount.guard, writers});
+	const sources = new Sources({guard, nodes, bindings});
+	const committing = new Committing({ops, staging, rules, sources, asking, inodes, writers, guard});
+	return withValidation(ops, {staging, committing, sources, asking, guard, writers});
 };
 
-/** The operations of one thread. */
-export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
-	const {inodes, kept, handles, held, directories, root, gate, board, told, lateOpens} = options.tables;
+const listenersOf = (
+	{tables, freshness}: FilesystemOptions,
+	{ctx, guard, asked, inoOf}: ThreadParts,
+): Listeners => {
+	const {inodes, kept, ring, writes, changed} = tables;
+	return {
+		freshness,
+		nameTaken: (parent, name) => asked.made({parent, reuse: inodes.reuseOf(parent), name}),
+		recorder: new Recorder(ring, inodes, writes),
+		copy: changed,
+		inoOf,
+		placeOf: nodeid => inodes.placeOf(nodeid),
+		stateRemoved: () => ctx.removed,
+		isUnhealed: () => {
+			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.
+			const {state, unhealed} = guard.view();
+			return unhealed || state !== 'open';
+		},
+		// Only this node changes a local directory.
+		hasRested: nodeid => !freshness.isShared || kept.has(nodeid),
+	};
+};
+
+/** Requests that release something. They must do so even while all others are answered from memory. */
+const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
+const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
+
+const passthrough = ({tables, freshness}: FilesystemOptions, {ctx, guard}: ThreadParts): FilesystemOps => {
+	const {inodes, handles, directories} = tables;
+
+	/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage. */
+	const isLocal = (opcode: number, nodeid: number, name: Name | undefined): boolean => {
+		if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
+		if (nodeid === ROOT_NODE) {
+			if (opcode === OPCODE.GETATTR) return true;
+			if (name !== undefined && isVirtualName(nodeid, name)) return true;
+		}
+		if (ENDS.has(opcode)) return false;
+		return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
+	};
+
+	const forget = (nodeid: number, count: number): void => {
+		for (const freed of inodes.forget(nodeid, count)) for (const fd of directories.drop(freed)) close(fd);
+	};
+
+	const releaseHandle = (fh: number): void => {
+		const fd = handles.close(fh);
+		if (fd >= 0) close(fd);
+	};
+
+	return {
+		...attributeOperations(ctx),
+		...nameOperations(ctx),
+		...fileOperations(ctx),
+		...dataOperations(ctx),
+		...directoryOperations(ctx),
+		...xattrOperations(ctx),
+		...lockOperations(ctx),
+		isLocal(opcode, nodeid, _fh, name) {
+			freshness.begin();
+			guard.memoryOnly = isLocal(opcode, nodeid, name);
+			return guard.memoryOnly;
+		},
+		forget,
+		undo(given) {
+			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);
+			if (given.fh !== undefined) releaseHandle(given.fh);
+		},
+	};
+};
+
+/** The objects that the stages of one thread share. */
+interface ThreadParts {
+	readonly ctx: Context;
+	readonly guard: Guard;
+	readonly nodes: Nodes;
+	readonly bindings: Bindings;
+	readonly asked: AskedNames;
+	/** A node's inode number in the backing. */
+	readonly inoOf: (nodeid: number) => bigint;
+}
+
+/** How long the root thread may take to log a lost lock. */
+const LOSS_LOGGED_MS = 500;
+
+const partsOf = (options: FilesystemOptions): ThreadParts => {
+	const {inodes, kept, handles, held, directories, root, gate, told, lateOpens} = options.tables;
 	const {writeWaitMs: waitMs, isAnswered, isRepeated, onCutOff} = options;
 	const guard = new Guard({gate, root, waitMs, isAnswered, isRepeated, onCutOff});
 	const {freshness, times} = options;
@@ -135,80 +249,6 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	});
 	const parts = {nodes, bindings, connections, guard, freshness, memoryOpens, times};
 	const ctx = new Context({...options.tables, ...parts});
-	const virtual = new VirtualFiles({board, handles, guard, onControl: options.onControl});
-
-	const isLocal = (opcode: number, nodeid: number, name: Name | undefined): boolean => {
-		if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
-		if (nodeid === ROOT_NODE) {
-			if (opcode === OPCODE.GETATTR) return true;
-			if (name !== undefined && isVirtualName(nodeid, name)) return true;
-		}
-		if (ENDS.has(opcode)) return false;
-		return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
-	};
-
-	const forget = (nodeid: number, count: number): void => {
-		for (const freed of inodes.forget(nodeid, count)) for (const fd of directories.drop(freed)) close(fd);
-	};
-
-	const releaseHandle = (fh: number): void => {
-		const fd = handles.close(fh);
-		if (fd >= 0) close(fd);
-	};
-
-	const mount: FilesystemOps = {
-		...attributeOperations(ctx),
-		...nameOperations(ctx),
-		...fileOperations(ctx),
-		...dataOperations(ctx),
-		...directoryOperations(ctx),
-		...xattrOperations(ctx),
-		...lockOperations(ctx),
-		isLocal(opcode, nodeid, _fh, name) {
-			freshness.begin();
-			guard.memoryOnly = isLocal(opcode, nodeid, name);
-			return guard.memoryOnly;
-		},
-		forget,
-		undo(given) {
-			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);
-			if (given.fh !== undefined) releaseHandle(given.fh);
-		},
-	};
-	const {ring, writes, versions, changed} = options.tables;
 	const inoOf = (nodeid: number): bigint => (nodeid === ROOT_NODE ? root.ino : options.tables.inoOf(nodeid));
-	// From the mount outwards: each layer answers what is its own business, and hands everything else on.
-	const changing = withChanges(mount, {
-		freshness,
-		nameTaken: (parent, name) => asked.made({parent, reuse: inodes.reuseOf(parent), name}),
-		recorder: new Recorder(ring, inodes, writes),
-		copy: changed,
-		inoOf,
-		placeOf: nodeid => inodes.placeOf(nodeid),
-		stateRemoved: () => ctx.removed,
-		isUnhealed: () => {
-			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.
-			const {state, unhealed} = guard.view();
-			return unhealed || state !== 'open';
-		},
-		// Only this node changes a local directory.
-		hasRested: nodeid => !freshness.isShared || kept.has(nodeid),
-	});
-	const copied = withCopy(changing, copyOperations(ctx, new CopyView(options.copyDirectory), inoOf), root);
-	const versioned = withVersions(copied, options.tables.inoOf, versions);
-	const checked = withValidators(versioned, options, {guard, nodes, bindings});
-	const shown = withVirtual(withRenameFlags(checked, root), virtual);
-	const all = withEcho(shown, {cells: options.echo, inodes, inoOf, freshness, told});
-	const isFull = ({uid}: Caller): boolean => uid !== 0 && handles.isFullForUsers;
-	return {
-		...all,
-		open: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : all.open(caller, ...rest)),
-		opendir: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : all.opendir(caller, ...rest)),
-		create: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : all.create(caller, ...rest)),
-		setlk: (caller, nodeid, lock) =>
-			caller.uid !== 0 && !lock.flock && lock.type !== F.UNLCK && handles.isFullForLocks
-				? -ERRNO.ENOLCK
-				: all.setlk(caller, nodeid, lock),
-		tmpfile: (caller, ...rest) => (isFull(caller) ? -ERRNO.ENFILE : all.tmpfile(caller, ...rest)),
-	};
+	return {ctx, guard, nodes, bindings, asked, inoOf};
 };
