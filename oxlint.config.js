@@ -1,4 +1,5 @@
 /** What `npm run lint` asks of the code: strict use of types, and which folder of src/ may import what (drawn in docs/ARCHITECTURE.md). */
+import {readdirSync} from 'node:fs';
 
 /** Top to bottom: a folder imports only folders that stand below it. */
 const LAYERS = [
@@ -48,6 +49,11 @@ const importsOnly = (files, allowed, message) => ({
 	},
 });
 
+const subfoldersOf = folder =>
+	readdirSync(new URL(`src/${folder}`, import.meta.url), {withFileTypes: true})
+		.filter(entry => entry.isDirectory())
+		.map(({name}) => name);
+
 /** @param place a folder of src/, or a file in it that is the home of a package */
 const importsOf = place => {
 	const [folder] = place.split('/');
@@ -60,6 +66,7 @@ const importsOf = place => {
 		[
 			'./**',
 			'{..,../..}/*.ts',
+			...subfoldersOf(folder).map(sibling => `../${sibling}/*.ts`),
 			...below.map(other => `{..,../..}/${other}/**`),
 			'node:**',
 			'node:*/*',

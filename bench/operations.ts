@@ -17,7 +17,7 @@ export interface Operation {
 
 /**
  * Configuration is read far more often than it is changed: so long nobody changes anything before the readings at rest. The
- * overlay keeps what was read in the kernel once a file has not changed for 10 s (src/overlay/kept-pages.ts).
+ * overlay keeps what was read in the kernel once a file has not changed for 10 s (src/overlay/caches/kept-pages.ts).
  */
 export const REST_MS = 12_000;
 

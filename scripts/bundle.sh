@@ -4,11 +4,11 @@ set -eu
 export LC_ALL=C.UTF-8
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 
-# Whoever starts one of these looks for it beside his own file, which is here, too: so all have names of their own.
+# A module that starts one of these looks for it beside its own file, which is here, too. So all have names of their own.
 entries=(
 	daemon/hekafsd commands/hfs-config doctor/try-xattr
 	programs/launcher-process plugins/runner-process echo/echo-process
-	overlay/serving-thread overlay/root-thread copy/snapshot-thread
+	overlay/serving-thread overlay/generations/root-thread copy/snapshot-thread
 )
 entries=("${entries[@]/%/.js}")
 

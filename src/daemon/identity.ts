@@ -7,7 +7,7 @@ import {lookup} from 'node:dns/promises';
 import os from 'node:os';
 import {HekafsError} from '../errors.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
-import {type Findings} from '../heal/changes.ts';
+import {type Findings} from '../heal/change/changes.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';

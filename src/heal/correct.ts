@@ -7,7 +7,7 @@ import {reasonFor, serverNames} from '../membership/reasons.ts';
 import {hasQuorumWithout, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Decision} from './decide.ts';
 import {adopt, adoptRecorded, reconnect, remember, retiredState, switchTo, untilAgreed} from './adopt.ts';
-import {giveWay, settle, settleFounding} from './settle.ts';
+import {giveWay, settle, settleFounding} from './change/settle.ts';
 import {type Look} from './look.ts';
 import {type Node} from './node.ts';
 import {brickProblem, dropBrick, startBrick, startSelfHeal, startServing, whereKept} from './serving.ts';

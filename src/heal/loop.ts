@@ -22,7 +22,7 @@ import {
 	setToFollow,
 } from './knowledge.ts';
 import {type Node} from './node.ts';
-import {isOrphaned} from './settle.ts';
+import {isOrphaned} from './change/settle.ts';
 import {Reads, START_GRACE_MS} from './reads.ts';
 import {exportedSet, isBrickAsItOught, ownServer} from './serving.ts';
 import {MARKERS_KEPT_MS} from './store.ts';

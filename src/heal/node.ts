@@ -17,10 +17,10 @@ import {
 	type PeerPort,
 	sleep,
 } from './ports.ts';
-import {type KeptLockCheck, type LockCheck} from './lock-check.ts';
+import {type KeptLockCheck, type LockCheck} from './change/lock-check.ts';
 import {type Look} from './look.ts';
 import {type StateStore} from './node-state-store.ts';
-import {Switching} from './switching.ts';
+import {Switching} from './change/switching.ts';
 
 /** Each one that looks every three seconds takes a millisecond a second on each brick. */
 const IDLE_NODES = 25;

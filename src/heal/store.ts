@@ -39,7 +39,7 @@ export const MACHINERY = {
 	secret: '.hekafs/secret',
 	lock: '.hekafs/lock',
 	change: '.hekafs/change',
-	/** Exists while nodes follow a change of the set and take their locks over: see src/overlay/new-locks.ts. */
+	/** Exists while nodes follow a change of the set and take their locks over: see src/overlay/locks/new-locks.ts. */
 	keepLocks: '.hekafs/keep-locks',
 	staging: '.hekafs/staging',
 	init: '.hekafs/init',

@@ -1,12 +1,12 @@
 /** Carries out the requests of hfs_config: changes by heal/, the rest from journal, history and quarantine. */
 import os from 'node:os';
 import {HekafsError} from '../errors.ts';
-import {type Changes, whileBusy} from '../heal/changes.ts';
+import {type Changes, whileBusy} from '../heal/change/changes.ts';
 import {describeCorrection} from '../heal/correct.ts';
 import {type Decision} from '../heal/decide.ts';
 import {initialTree} from '../heal/initial-tree.ts';
 import {initialise} from '../heal/initialise.ts';
-import {type Journal} from '../heal/journal.ts';
+import {type Journal} from '../heal/journal-service.ts';
 import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {startServing} from '../heal/serving.ts';

@@ -2,25 +2,25 @@
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
-import {Absentees} from './noted-names.ts';
-import {type Bindings} from './bindings.ts';
-import {type BrickConnections} from './brick-connections.ts';
-import {type CurrentRoot} from './current-root.ts';
-import {type Freshness, PRIVATE_NAMES_MS} from './freshness.ts';
-import {ToldNames} from './told-names.ts';
+import {Absentees} from './caches/noted-names.ts';
+import {type Bindings} from './generations/bindings.ts';
+import {type BrickConnections} from './locks/brick-connections.ts';
+import {type CurrentRoot} from './generations/current-root.ts';
+import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
+import {ToldNames} from './caches/told-names.ts';
 import {type Guard} from './guard.ts';
-import {type HandleTable} from './handle-table.ts';
-import {type HeldLocks} from './held-locks.ts';
-import {newIdentity, readIdentity} from './identity.ts';
-import {NAME_MAX, ROOT_NODE} from './inode-layout.ts';
-import {type InodeTable} from './inode-table.ts';
-import {type KeptPages} from './kept-pages.ts';
-import {listAhead, type Listings} from './listings.ts';
-import {type LateOpens} from './late-opens.ts';
-import {type LeftNames} from './left-names.ts';
-import {type MemoryOpens} from './memory-opens.ts';
+import {type HandleTable} from './tables/handle-table.ts';
+import {type HeldLocks} from './locks/held-locks.ts';
+import {newIdentity, readIdentity} from './tables/identity.ts';
+import {NAME_MAX, ROOT_NODE} from './tables/inode-layout.ts';
+import {type InodeTable} from './tables/inode-table.ts';
+import {type KeptPages} from './caches/kept-pages.ts';
+import {listAhead, type Listings} from './caches/listings.ts';
+import {type LateOpens} from './caches/late-opens.ts';
+import {type LeftNames} from './passthrough/left-names.ts';
+import {type MemoryOpens} from './caches/memory-opens.ts';
 import {type Nodes, statAt, statDescriptor} from './nodes.ts';
-import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
+import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
 
 /** How long the kernel may cache attributes and names of the backing, in ms. */
 export interface CacheTimes {

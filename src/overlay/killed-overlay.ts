@@ -2,16 +2,16 @@
 import {readLocked, readTable, sessionOfKilled, type SessionPlaces} from '../fuse/killed-session.ts';
 import {GateReader} from '../membership/gate.ts';
 import {type MemoryPlace, placeOf, type Remains} from '../posix/anchor.ts';
-import {CommitRules} from './commit-rules.ts';
-import {CurrentRoot} from './current-root.ts';
-import {usedHandleBytes} from './handle-layout.ts';
+import {CommitRules} from './validation/commit-rules.ts';
+import {CurrentRoot} from './generations/current-root.ts';
+import {usedHandleBytes} from './tables/handle-layout.ts';
 import {type LeftOverlay, otherRecords, recordsOf, renumber} from './left-overlay.ts';
-import {ROOT_NODE, usedNodeBytes} from './inode-layout.ts';
-import {InodeTable} from './inode-table.ts';
-import {JournalRing, usedRingBytes} from './journal-ring.ts';
-import {type SharedState} from './shared-state.ts';
-import {usedSlabBytes} from './slab.ts';
-import {stagedRecordsOf, StagingTable, withStagedDescriptors} from './staging-table.ts';
+import {ROOT_NODE, usedNodeBytes} from './tables/inode-layout.ts';
+import {InodeTable} from './tables/inode-table.ts';
+import {JournalRing, usedRingBytes} from './tables/journal-ring.ts';
+import {type SharedState} from './tables/shared-state.ts';
+import {usedSlabBytes} from './tables/slab.ts';
+import {stagedRecordsOf, StagingTable, withStagedDescriptors} from './validation/staging-table.ts';
 
 /** The tables that the next process needs. */
 const TABLES = [

@@ -5,8 +5,8 @@
 import {type LeftSession} from '../fuse/killed-session.ts';
 import {errnoName} from '../posix/errno.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
-import {type ConnectionsRecord, fillConnections, recordOfConnections} from './brick-connections.ts';
-import {type CurrentRoot} from './current-root.ts';
+import {type ConnectionsRecord, fillConnections, recordOfConnections} from './locks/brick-connections.ts';
+import {type CurrentRoot} from './generations/current-root.ts';
 import {
 	BLOCK,
 	BUCKETS,
@@ -37,19 +37,19 @@ import {
 	WATCHED,
 	WORDS,
 	writeHandle,
-} from './handle-layout.ts';
-import {type NodeRecord} from './inode-table.ts';
-import {decodeLocks, encodeLocks} from './lock-ranges.ts';
+} from './tables/handle-layout.ts';
+import {type NodeRecord} from './tables/inode-table.ts';
+import {decodeLocks, encodeLocks} from './locks/lock-ranges.ts';
 import {Recorder} from './recorder.ts';
-import {type SharedState, type Tables} from './shared-state.ts';
-import {Slab} from './slab.ts';
+import {type SharedState, type Tables} from './tables/shared-state.ts';
+import {Slab} from './tables/slab.ts';
 import {
 	descriptorsOfStaged,
 	fillStaging,
 	type StagedRecord,
 	stagedRecordsOf,
 	withStagedDescriptors,
-} from './staging-table.ts';
+} from './validation/staging-table.ts';
 import {echoIn} from './with-echo.ts';
 
 // Open handles as one process leaves them to the next, which has the same descriptors.

@@ -5,13 +5,13 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {type AskedNames} from './noted-names.ts';
-import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './directory-cache.ts';
-import {type Freshness} from './freshness.ts';
-import {type HandleTable} from './handle-table.ts';
-import {newIdentity, readIdentity, S_IFDIR} from './identity.ts';
-import {type Dentry, ROOT_NODE} from './inode-layout.ts';
-import {type InodeTable} from './inode-table.ts';
+import {type AskedNames} from './caches/noted-names.ts';
+import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './caches/directory-cache.ts';
+import {type Freshness} from './caches/freshness.ts';
+import {type HandleTable} from './tables/handle-table.ts';
+import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
+import {type Dentry, ROOT_NODE} from './tables/inode-layout.ts';
+import {type InodeTable} from './tables/inode-table.ts';
 
 const {ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
 

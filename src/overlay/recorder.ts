@@ -4,9 +4,9 @@ import {type Caller} from '../fuse/filesystem.ts';
 import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {msSince, steadyMs} from '../steady-clock.ts';
-import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
-import {type InodeTable, pathOf, type Where} from './inode-table.ts';
-import {type JournalRing} from './journal-ring.ts';
+import {HANDLES_MAX, SLOT_MASK} from './tables/handle-layout.ts';
+import {type InodeTable, pathOf, type Where} from './tables/inode-table.ts';
+import {type JournalRing} from './tables/journal-ring.ts';
 
 // Counts the writes through each open handle in shared memory. Together they make one record of the journal.
 

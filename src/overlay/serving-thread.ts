@@ -5,10 +5,10 @@ import {serve, type WorkerContext} from '../fuse/serve.ts';
 import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {write} from '../posix/files.ts';
-import {type ValidationMessage} from './asking.ts';
+import {type ValidationMessage} from './validation/asking.ts';
 import {createFilesystem} from './filesystem.ts';
-import {Freshness} from './freshness.ts';
-import {openTables} from './shared-state.ts';
+import {Freshness} from './caches/freshness.ts';
+import {openTables} from './tables/shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 /** A request that waits for another mount tries again and again. */

@@ -10,8 +10,8 @@ import {ERRNO} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
 import {RENAME} from '../posix/names.ts';
-import {type Freshness} from './freshness.ts';
-import {type Dentry} from './inode-layout.ts';
+import {type Freshness} from './caches/freshness.ts';
+import {type Dentry} from './tables/inode-layout.ts';
 import {type Recorder} from './recorder.ts';
 
 const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;

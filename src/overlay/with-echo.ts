@@ -13,14 +13,14 @@ import {
 import {ERRNO} from '../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../posix/statx.ts';
 import {decodeEcho, ECHO_KINDS, type EchoKind, echoNameHash, type EchoWord} from './echo-words.ts';
-import {type Freshness} from './freshness.ts';
-import {HANDLES_MAX} from './handle-layout.ts';
-import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from './identity.ts';
-import {ROOT_NODE} from './inode-layout.ts';
-import {type InodeTable} from './inode-table.ts';
+import {type Freshness} from './caches/freshness.ts';
+import {HANDLES_MAX} from './tables/handle-layout.ts';
+import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from './tables/identity.ts';
+import {ROOT_NODE} from './tables/inode-layout.ts';
+import {type InodeTable} from './tables/inode-table.ts';
 import {opensForWriting} from './mutating.ts';
-import {isVirtualNode} from './sentinels.ts';
-import {type ToldFiles} from './memory-opens.ts';
+import {isVirtualNode} from './virtual/sentinels.ts';
+import {type ToldFiles} from './caches/memory-opens.ts';
 
 const PID = 0;
 const KIND = 1;

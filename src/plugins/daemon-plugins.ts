@@ -10,7 +10,7 @@ import {type Node} from '../heal/node.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type PluginsReport} from '../membership/report.ts';
-import {type CommitRequest, type Validation} from '../overlay/asking.ts';
+import {type CommitRequest, type Validation} from '../overlay/validation/asking.ts';
 import {type Overlay} from '../overlay/overlay.ts';
 import {repeat, restAfter} from '../repeat.ts';
 import {lookAt} from './hook-schedule.ts';

@@ -4,7 +4,7 @@
  */
 import {describeError} from '../errors.ts';
 import {changeSeenIn, readBrickClock, removeOldRecords, writeBrickClock} from '../gluster/brick-directory.ts';
-import {type Changes} from '../heal/changes.ts';
+import {type Changes} from '../heal/change/changes.ts';
 import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';

@@ -8,9 +8,9 @@ import {
 	planCompletion,
 	type PlanResult,
 	type Step,
-} from '../../src/heal/plan.ts';
-import {planJoin} from '../../src/heal/plan-serve.ts';
-import {planRetire} from '../../src/heal/plan-retire.ts';
+} from '../../src/heal/change/plan.ts';
+import {planJoin} from '../../src/heal/change/plan-serve.ts';
+import {planRetire} from '../../src/heal/change/plan-retire.ts';
 import {exportedSet} from '../../src/heal/serving.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {nextEpoch, type NodeUuid} from '../../src/membership/ids.ts';

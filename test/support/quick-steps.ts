@@ -5,7 +5,7 @@ import {afterAccepts, type Answer, type Answers, vote} from '../../src/membershi
 import {exportedSet} from '../../src/heal/serving.ts';
 import {verifiedState} from '../../src/heal/adopt.ts';
 import {type BlameQuestion, type Question} from '../../src/heal/ports.ts';
-import {type Step} from '../../src/heal/plan.ts';
+import {type Step} from '../../src/heal/change/plan.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {judge, type Verdict} from '../../src/membership/verdict.ts';
 import {markerRead, recordOf} from './sets.ts';

@@ -1,10 +1,10 @@
 /** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
 import {AllReady} from '../../src/heal/all-ready.ts';
-import {Changes, type Findings} from '../../src/heal/changes.ts';
+import {Changes, type Findings} from '../../src/heal/change/changes.ts';
 import {areHealthy, type Knowledge, setsIn} from '../../src/heal/knowledge.ts';
 import {Loop} from '../../src/heal/loop.ts';
 import {Node} from '../../src/heal/node.ts';
-import {PeerHandler} from '../../src/heal/peer-handler.ts';
+import {PeerHandler} from '../../src/heal/change/peer-handler.ts';
 import {
 	type GenerationMount,
 	type PeerRequest,

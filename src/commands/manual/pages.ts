@@ -4,7 +4,7 @@
  */
 import {type Command} from 'commander';
 import {REASON_CODES} from '../../membership/reason.ts';
-import {SENTINELS} from '../../overlay/sentinels.ts';
+import {SENTINELS} from '../../overlay/virtual/sentinels.ts';
 import {daemonCommand} from '../../settings/daemon-command.ts';
 import {VERSION} from '../../version.ts';
 import {buildProgram, EXIT_TEXTS} from '../program.ts';

@@ -4,7 +4,7 @@ import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {AllReady} from '../../../src/heal/all-ready.ts';
 import {type Node} from '../../../src/heal/node.ts';
-import {PeerHandler} from '../../../src/heal/peer-handler.ts';
+import {PeerHandler} from '../../../src/heal/change/peer-handler.ts';
 import {type PeerRequest} from '../../../src/heal/ports.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {isAtRest, untilAtRest, untilFilled} from '../../../src/heal/changes.ts';
+import {isAtRest, untilAtRest, untilFilled} from '../../../src/heal/change/changes.ts';
 import {type Loop} from '../../../src/heal/loop.ts';
 import {type Node} from '../../../src/heal/node.ts';
 import {type Heals} from '../../../src/heal/ports.ts';

@@ -4,7 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts';
-import {KeptCopies} from '../../../src/heal/copies.ts';
+import {KeptCopies} from '../../../src/heal/copy-service.ts';
 import {type Node} from '../../../src/heal/node.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
 import {type Overlay} from '../../../src/overlay/overlay.ts';

@@ -1,7 +1,7 @@
 import test from 'ava';
-import {type ClusterObservation, describeStep, type PlanResult, type Step} from '../../../src/heal/plan.ts';
-import {planFound, planJoin, planServe} from '../../../src/heal/plan-serve.ts';
-import {planRetire} from '../../../src/heal/plan-retire.ts';
+import {type ClusterObservation, describeStep, type PlanResult, type Step} from '../../../src/heal/change/plan.ts';
+import {planFound, planJoin, planServe} from '../../../src/heal/change/plan-serve.ts';
+import {planRetire} from '../../../src/heal/change/plan-retire.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet, setIdOf} from '../../../src/membership/server-set.ts';
 import {answerOf, NODES, observationOf, silent, stateOf, withAnswers} from '../../support/observations.ts';

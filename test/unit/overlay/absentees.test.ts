@@ -7,8 +7,8 @@ import {
 	createNotedNames,
 	type NameThere,
 	SOUGHT_MS,
-} from '../../../src/overlay/noted-names.ts';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
+} from '../../../src/overlay/caches/noted-names.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 
 /** Between two looks. */
 const STEP_MS = SOUGHT_MS / 2;

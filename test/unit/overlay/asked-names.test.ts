@@ -1,7 +1,7 @@
 /** Which names need not be asked for again after a lock. */
 import test from 'ava';
-import {AskedNames, createNotedNames} from '../../../src/overlay/noted-names.ts';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
+import {AskedNames, createNotedNames} from '../../../src/overlay/caches/noted-names.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 
 const THERE = {parent: 1, reuse: 0, name: Buffer.from('counter')};
 

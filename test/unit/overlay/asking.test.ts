@@ -1,6 +1,6 @@
 /** What a worker thread does itself, since the main thread may be late. */
 import test from 'ava';
-import {answer, Asking, type ValidationMessage} from '../../../src/overlay/asking.ts';
+import {answer, Asking, type ValidationMessage} from '../../../src/overlay/validation/asking.ts';
 
 test('the kernel drops the attributes of an accepted file before the main thread is asked for the rest', t => {
 	const done: string[] = [];

@@ -1,7 +1,7 @@
 /** The texts of the sentinels: exact, whole, and never disturbed by the writer. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
-import {Board, BOARD_MAX_BYTES, createBoardBuffer} from '../../../src/overlay/board.ts';
+import {Board, BOARD_MAX_BYTES, createBoardBuffer} from '../../../src/overlay/virtual/board.ts';
 
 test('reads what was published; the time is that of the last change of that text', t => {
 	const board = new Board(createBoardBuffer(3), 3);
@@ -31,7 +31,7 @@ for (let i = 0; i < 3000; i++) board.publish([String.fromCharCode(97 + (i % 26))
 
 test('a reader never sees half a text', async t => {
 	const buffer = createBoardBuffer(1);
-	const module = new URL('../../../src/overlay/board.js', import.meta.url).href;
+	const module = new URL('../../../src/overlay/virtual/board.js', import.meta.url).href;
 	const url = new URL(`data:text/javascript,${encodeURIComponent(WRITER)}`);
 	const worker = new Worker(url, {workerData: {buffer, module}});
 	const state = {ended: false};

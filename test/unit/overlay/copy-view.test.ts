@@ -26,7 +26,7 @@ test('a thread that ends leaves no descriptor of the copy behind', async t => {
 	store.publish({root: 1n, nodes: new Map([[1n, directoryNode(1n, new Map())]])}, facts, 0).close();
 	store.close();
 	t.is(descriptorsTo(directory), 0);
-	const module = new URL('../../../src/overlay/copy-view.js', import.meta.url).href;
+	const module = new URL('../../../src/overlay/generations/copy-view.js', import.meta.url).href;
 	const reader = new Worker(new URL(`data:text/javascript,${encodeURIComponent(READER)}`), {
 		workerData: {directory, module},
 	});

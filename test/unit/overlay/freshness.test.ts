@@ -1,6 +1,6 @@
 /** What the kernel may keep before and after somebody gets a lock. */
 import test from 'ava';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 
 const ALL = [1, 7, 9];
 

@@ -7,7 +7,7 @@ import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type Context} from '../../../src/overlay/context.ts';
 import {NOT_DONE} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/nodes.ts';
-import {nameOperations} from '../../../src/overlay/passthrough-names.ts';
+import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 

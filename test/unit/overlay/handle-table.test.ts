@@ -6,10 +6,10 @@ import {
 	createHandleCells,
 	type HandleBuffers,
 	type NewHandle,
-} from '../../../src/overlay/handle-layout.ts';
-import {HandleTable} from '../../../src/overlay/handle-table.ts';
-import {HeldLocks} from '../../../src/overlay/held-locks.ts';
-import {createSlabBuffer} from '../../../src/overlay/slab.ts';
+} from '../../../src/overlay/tables/handle-layout.ts';
+import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
+import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 

@@ -2,15 +2,15 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import fc from 'fast-check';
-import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/identity.ts';
+import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {
 	createInodeCells,
 	FIRST_NODE,
 	type InodeBuffers,
 	ROOT_NODE,
-} from '../../../src/overlay/inode-layout.ts';
-import {InodeTable} from '../../../src/overlay/inode-table.ts';
-import {createSlabBuffer} from '../../../src/overlay/slab.ts';
+} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 
 const createBuffers = (capacity = 1024): InodeBuffers => ({
 	nodes: createInodeCells(capacity),
@@ -185,7 +185,7 @@ parentPort.postMessage('done');
 
 test('several threads at once lose nothing', async t => {
 	const buffers = createBuffers();
-	const module = new URL('../../../src/overlay/inode-table.js', import.meta.url).href;
+	const module = new URL('../../../src/overlay/tables/inode-table.js', import.meta.url).href;
 	const threads = [1, 2, 3, 4].map(
 		seed =>
 			new Promise<void>((resolve, reject) => {

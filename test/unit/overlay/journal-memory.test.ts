@@ -1,11 +1,11 @@
 /** The journal's shared memory: the ring, the counts of writes, the versions of files. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
-import {createRingBuffer, JournalRing} from '../../../src/overlay/journal-ring.ts';
-import {createVersionBuffers, VERSIONS_MAX, VersionTable} from '../../../src/overlay/version-table.ts';
+import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
+import {createVersionBuffers, VERSIONS_MAX, VersionTable} from '../../../src/overlay/tables/version-table.ts';
 import {createWriteCounts, WriteCounts} from '../../../src/overlay/recorder.ts';
 
-const RING_URL = new URL('../../../src/overlay/journal-ring.js', import.meta.url).href;
+const RING_URL = new URL('../../../src/overlay/tables/journal-ring.js', import.meta.url).href;
 
 test('a ring gives back what was put in, and uses no more of its memory than that takes', t => {
 	const buffer = createRingBuffer(4096);

@@ -1,7 +1,7 @@
 /** Names that files have left by a rename, and what is found there afterwards. */
 import test from 'ava';
-import {type Dentry} from '../../../src/overlay/inode-layout.ts';
-import {createLeftCells, LeftNames} from '../../../src/overlay/left-names.ts';
+import {type Dentry} from '../../../src/overlay/tables/inode-layout.ts';
+import {createLeftCells, LeftNames} from '../../../src/overlay/passthrough/left-names.ts';
 
 /** Directories have their node number as inode number here. */
 const setUp = () => {

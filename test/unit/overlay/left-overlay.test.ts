@@ -2,11 +2,11 @@
 import test from 'ava';
 import {openSync} from 'node:fs';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
-import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/identity.ts';
-import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
+import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {fillTables, type LeftOverlay, recordsOfTables} from '../../../src/overlay/left-overlay.ts';
-import {decodeLocks, encodeLocks} from '../../../src/overlay/lock-ranges.ts';
-import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {decodeLocks, encodeLocks} from '../../../src/overlay/locks/lock-ranges.ts';
+import {createSharedState, openTables} from '../../../src/overlay/tables/shared-state.ts';
 import {F, LOCK} from '../../../src/posix/locks.ts';
 
 const identity = (ino: number, type = S_IFREG): Identity => ({inoLow: ino, inoHigh: -7, birth: 5, type});

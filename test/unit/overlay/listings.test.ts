@@ -1,6 +1,6 @@
 /** Whether a listing that the kernel has is good enough, and when the files of a directory are listed ahead. */
 import test from 'ava';
-import {createListingCells, Listings} from '../../../src/overlay/listings.ts';
+import {createListingCells, Listings} from '../../../src/overlay/caches/listings.ts';
 
 const DIRECTORY = 70;
 const KEPT_MS = 800;

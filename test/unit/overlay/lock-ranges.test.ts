@@ -7,7 +7,7 @@ import {
 	decodeLocks,
 	encodeLocks,
 	type LockRange,
-} from '../../../src/overlay/lock-ranges.ts';
+} from '../../../src/overlay/locks/lock-ranges.ts';
 import {F, OFFSET_MAX} from '../../../src/posix/locks.ts';
 
 const SIZE = 40;

@@ -1,16 +1,16 @@
 /** When a file is opened without asking the backing, and what becomes of such handles. */
 import test from 'ava';
-import {type CurrentRoot} from '../../../src/overlay/current-root.ts';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
-import {createHandleCells} from '../../../src/overlay/handle-layout.ts';
-import {HandleTable} from '../../../src/overlay/handle-table.ts';
-import {S_IFREG} from '../../../src/overlay/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
-import {InodeTable} from '../../../src/overlay/inode-table.ts';
-import {KeptPages} from '../../../src/overlay/kept-pages.ts';
-import {LateOpens} from '../../../src/overlay/late-opens.ts';
-import {createToldCells, MemoryOpens, ToldFiles} from '../../../src/overlay/memory-opens.ts';
-import {createSlabBuffer} from '../../../src/overlay/slab.ts';
+import {type CurrentRoot} from '../../../src/overlay/generations/current-root.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
+import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
+import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {KeptPages} from '../../../src/overlay/caches/kept-pages.ts';
+import {LateOpens} from '../../../src/overlay/caches/late-opens.ts';
+import {createToldCells, MemoryOpens, ToldFiles} from '../../../src/overlay/caches/memory-opens.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 

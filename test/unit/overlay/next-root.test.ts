@@ -3,8 +3,8 @@ import {setTimeout as sleep} from 'node:timers/promises';
 import {type Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
-import {NextRoot} from '../../../src/overlay/generation-root.ts';
-import {createSharedState} from '../../../src/overlay/shared-state.ts';
+import {NextRoot} from '../../../src/overlay/generations/generation-root.ts';
+import {createSharedState} from '../../../src/overlay/tables/shared-state.ts';
 
 const HANDLES = 64;
 const KEPT_FOR_MS = 200;

@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type Context} from '../../../src/overlay/context.ts';
-import {dataOperations} from '../../../src/overlay/passthrough-data.ts';
+import {dataOperations} from '../../../src/overlay/passthrough/data.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 const MIB = 1 << 20;

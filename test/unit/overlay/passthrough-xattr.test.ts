@@ -1,6 +1,6 @@
 /** Which names of extended attributes get through. */
 import test from 'ava';
-import {filterNames} from '../../../src/overlay/passthrough-attributes.ts';
+import {filterNames} from '../../../src/overlay/passthrough/attributes.ts';
 
 test("keeps the users' names, drops the backing's, survives a cut list", t => {
 	const list = Buffer.from(

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
-import {FIRST_NODE} from '../../../src/overlay/inode-layout.ts';
+import {FIRST_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {
 	isVirtualNode,
 	SENTINELS,
@@ -11,7 +11,7 @@ import {
 	sentinelNodeAt,
 	type SentinelRow,
 	virtualIno,
-} from '../../../src/overlay/sentinels.ts';
+} from '../../../src/overlay/virtual/sentinels.ts';
 
 test('nodes are virtual, below those of the table, and lead back to their names', t => {
 	const inos = new Set<bigint>();

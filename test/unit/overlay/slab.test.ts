@@ -1,7 +1,7 @@
 /** Blocks of bytes in shared memory. */
 import test from 'ava';
 import fc from 'fast-check';
-import {createSlabBuffer, Slab, SLAB_MAX_BYTES} from '../../../src/overlay/slab.ts';
+import {createSlabBuffer, Slab, SLAB_MAX_BYTES} from '../../../src/overlay/tables/slab.ts';
 
 test('blocks keep their bytes and never overlap', t => {
 	const lengths = fc.array(fc.integer({min: 0, max: 600}), {minLength: 1, maxLength: 60, size: 'max'});

@@ -1,7 +1,7 @@
 /** Which lookups make the overlay ask the servers. */
 import test from 'ava';
-import {createInodeCells, FIRST_NODE} from '../../../src/overlay/inode-layout.ts';
-import {TOGETHER_MS, ToldNames} from '../../../src/overlay/told-names.ts';
+import {createInodeCells, FIRST_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {TOGETHER_MS, ToldNames} from '../../../src/overlay/caches/told-names.ts';
 
 const VALID_MS = 800;
 const [ONE, OTHER] = [4711, 4712];

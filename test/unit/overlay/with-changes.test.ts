@@ -3,7 +3,7 @@ import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/freshness.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {type Listeners, withChanges} from '../../../src/overlay/with-changes.ts';
 
 const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};

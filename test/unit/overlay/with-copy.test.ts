@@ -6,9 +6,9 @@ import {
 	copyGeneration,
 	createRootCells,
 	CurrentRoot,
-} from '../../../src/overlay/current-root.ts';
-import {type CopyOperations, withCopy} from '../../../src/overlay/copy-operations.ts';
-import {ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
+} from '../../../src/overlay/generations/current-root.ts';
+import {type CopyOperations, withCopy} from '../../../src/overlay/generations/copy-operations.ts';
+import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {F} from '../../../src/posix/locks.ts';

@@ -2,11 +2,11 @@
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {type EchoKind, encodeEcho, NO_INO} from '../../../src/overlay/echo-words.ts';
-import {S_IFREG} from '../../../src/overlay/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
-import {InodeTable} from '../../../src/overlay/inode-table.ts';
-import {createSlabBuffer} from '../../../src/overlay/slab.ts';
-import {createToldCells, ToldFiles} from '../../../src/overlay/memory-opens.ts';
+import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {createToldCells, ToldFiles} from '../../../src/overlay/caches/memory-opens.ts';
 import {admitEcho, createEchoCells, withEcho} from '../../../src/overlay/with-echo.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';

@@ -7,26 +7,26 @@ import {
 	type FilesystemOps,
 	type SetAttr,
 } from '../../../src/fuse/filesystem.ts';
-import {answer, Asking, type CommitRequest, type ValidationMessage} from '../../../src/overlay/asking.ts';
-import {CommitRules, createRulesBuffer} from '../../../src/overlay/commit-rules.ts';
-import {Committing} from '../../../src/overlay/committing.ts';
+import {answer, Asking, type CommitRequest, type ValidationMessage} from '../../../src/overlay/validation/asking.ts';
+import {CommitRules, createRulesBuffer} from '../../../src/overlay/validation/commit-rules.ts';
+import {Committing} from '../../../src/overlay/validation/committing.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
-import {createHandleCells} from '../../../src/overlay/handle-layout.ts';
-import {HandleTable, HandleWriters} from '../../../src/overlay/handle-table.ts';
-import {S_IFREG} from '../../../src/overlay/identity.ts';
-import {createInodeCells, ROOT_NODE} from '../../../src/overlay/inode-layout.ts';
-import {InodeTable} from '../../../src/overlay/inode-table.ts';
-import {createSlabBuffer} from '../../../src/overlay/slab.ts';
-import {type FoundFile, type Sources} from '../../../src/overlay/sources.ts';
-import {CONTENT_MAX_BYTES} from '../../../src/overlay/staged-file.ts';
+import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {HandleTable, HandleWriters} from '../../../src/overlay/tables/handle-table.ts';
+import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {type FoundFile, type Sources} from '../../../src/overlay/validation/sources.ts';
+import {CONTENT_MAX_BYTES} from '../../../src/overlay/validation/staged-file.ts';
 import {
 	createStagingCells,
 	fillStaging,
 	type StagedRecord,
 	stagedRecordsOf,
 	StagingTable,
-} from '../../../src/overlay/staging-table.ts';
-import {withValidation} from '../../../src/overlay/with-validation.ts';
+} from '../../../src/overlay/validation/staging-table.ts';
+import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';

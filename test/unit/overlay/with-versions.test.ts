@@ -1,7 +1,7 @@
 /** The attribute that the overlay answers itself: the version of a file. */
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
-import {createVersionBuffers, VersionTable, withVersions} from '../../../src/overlay/version-table.ts';
+import {createVersionBuffers, VersionTable, withVersions} from '../../../src/overlay/tables/version-table.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {recordingOps} from '../../support/recording-ops.ts';
 

@@ -1,0 +1,46 @@
+/**
+ * When the kernel last got a name of a file. If it looks the name up again while its dentry is still valid, a process is about to make that
+ * name or to rename to it, or has got ESTALE. Then the servers must say whether the name exists. (ADR-0071)
+ */
+import {msSince} from '../../steady-clock.ts';
+import {ASKER_MASK, ASKER_SHIFT, FLAGS, TOLD_AT, WORDS} from '../tables/inode-layout.ts';
+
+/**
+ * Each process that finds a dentry expired sends a LOOKUP of its own, and the later ones are read after the first has been answered. For
+ * this long, those of other threads are taken for such. Each would else ask the servers, with the lock of the private mount's directory.
+ */
+export const TOGETHER_MS = 20;
+
+/** Never 0. Two threads with the same one are taken for one, which costs a question. */
+const tagOf = (thread: number): number => (1 + (thread % (ASKER_MASK >>> ASKER_SHIFT))) << ASKER_SHIFT;
+
+export class ToldNames {
+	readonly #cells: Int32Array;
+	readonly #validMs: number;
+
+	/** @param nodes the memory of the inode table. @param validMs how long a name counts after it was told */
+	constructor(nodes: SharedArrayBuffer, validMs: number) {
+		this.#cells = new Int32Array(nodes);
+		this.#validMs = validMs;
+	}
+
+	/** @param nowMs 32 bits. @param thread that has looked the name up or listed it; undefined: it has made the name */
+	add(nodeid: number, nowMs: number, thread: number | undefined): void {
+		const [cells, at] = [this.#cells, nodeid * WORDS];
+		const ageMs = msSince(cells[at + TOLD_AT]!, nowMs);
+		const tag = cells[at + FLAGS]! & ASKER_MASK;
+		// The time of the first stays, or processes that take turns would never be doubted.
+		if (tag !== 0 && ageMs < TOGETHER_MS) return;
+		if (tag !== 0) Atomics.and(cells, at + FLAGS, ~ASKER_MASK);
+		if (thread !== undefined && ageMs >= this.#validMs) Atomics.or(cells, at + FLAGS, tagOf(thread));
+		cells[at + TOLD_AT] = nowMs;
+	}
+
+	/** Whether that thread looks a name of the file up although the kernel had a valid dentry. */
+	isDoubted(nodeid: number, nowMs: number, thread: number): boolean {
+		const at = nodeid * WORDS;
+		const ageMs = msSince(this.#cells[at + TOLD_AT]!, nowMs);
+		const tag = this.#cells[at + FLAGS]! & ASKER_MASK;
+		return ageMs < this.#validMs && (ageMs >= TOGETHER_MS || tag === 0 || tag === tagOf(thread));
+	}
+}

@@ -1,0 +1,179 @@
+/**
+ * The connections of a private mount to its bricks, and since when they exist. When a connection ends, the brick drops the client's locks,
+ * and GlusterFS neither reports that nor takes them again. (ADR-0070)
+ */
+import {ERRNO} from '../../posix/errno.ts';
+import {close, O, openat, read} from '../../posix/files.ts';
+import {cstring, type CString} from '../../posix/libc.ts';
+import {ClientSockets} from './client-sockets.ts';
+import {type CurrentRoot} from '../generations/current-root.ts';
+import {ROOT_NODE} from '../tables/inode-layout.ts';
+import {type Nodes} from '../nodes.ts';
+import {SharedLock} from '../tables/shared-lock.ts';
+import {msSince, steadyMs} from '../../steady-clock.ts';
+
+const LOCK = 0;
+const GENERATION = 1;
+/** Counts the changes of connections. */
+const EPOCH = 2;
+const COUNT = 3;
+/** Time of the last look, by `steadyMs`. */
+const LOOKED_AT = 4;
+const HEADER = 5;
+/** Per connection: its socket, and the epoch in which it was first seen. */
+const WORDS = 2;
+const CONNECTIONS_MAX = 16;
+
+const STATE = cstring('.meta/graphs/active/afr/private');
+const TEXT_MAX_BYTES = 16_384;
+/** Restarting a brick and reconnecting to it takes longer. */
+const RECENT_MS = 10;
+
+export const createConnectionCells = (): SharedArrayBuffer =>
+	new SharedArrayBuffer((HEADER + CONNECTIONS_MAX * WORDS) * Int32Array.BYTES_PER_ELEMENT);
+
+/** The connections as one process leaves them to the next: their sockets, and since which epoch each exists. */
+export interface ConnectionsRecord {
+	readonly generation: number;
+	readonly epoch: number;
+	readonly sockets: ReadonlyArray<readonly [socket: number, seenIn: number]>;
+}
+
+/** @param buffer of `createConnectionCells` */
+export const recordOfConnections = (buffer: SharedArrayBuffer): ConnectionsRecord => {
+	const cells = new Int32Array(buffer);
+	const at = (i: number): number => HEADER + i * WORDS;
+	return {
+		generation: cells[GENERATION]!,
+		epoch: cells[EPOCH]!,
+		sockets: Array.from({length: cells[COUNT]!}, (_, i) => [cells[at(i)]!, cells[at(i) + 1]!]),
+	};
+};
+
+/** Takes the connections over. @param buffer of `createConnectionCells` */
+export const fillConnections = (
+	buffer: SharedArrayBuffer,
+	{generation, epoch, sockets}: ConnectionsRecord,
+): void => {
+	const cells = new Int32Array(buffer);
+	cells[GENERATION] = generation;
+	cells[EPOCH] = epoch;
+	cells[COUNT] = sockets.length;
+	cells.set(sockets.flat(), HEADER);
+};
+
+/**
+ * Whether no other client can have had a lock that so many bricks know without a break. Of two servers one is enough, or no lock would
+ * outlive a restart of the first: the other one refuses every client that reaches it.
+ */
+export const isKept = (known: number, bricks: number): boolean =>
+	known * 2 > bricks || (bricks === 2 && known === 1);
+
+export interface Standing {
+	/** No other client can have had the lock. */
+	readonly isKept: boolean;
+	/** More than half of the bricks know it. */
+	readonly isMajority: boolean;
+	/** All connected bricks are in use again, with their files open. */
+	readonly areBack: boolean;
+	/** No brick is away: all know the locks, once these are taken again. */
+	readonly areAll: boolean;
+}
+
+export class BrickConnections {
+	readonly #cells: Int32Array;
+	readonly #lock: SharedLock;
+	readonly #root: Pick<CurrentRoot, 'clientOf'>;
+	readonly #nodes: Pick<Nodes, 'inDirectory'>;
+	readonly #sockets: Pick<ClientSockets, 'of'>;
+	readonly #text = Buffer.alloc(TEXT_MAX_BYTES);
+
+	/** @param buffer of `createConnectionCells` */
+	constructor(
+		buffer: SharedArrayBuffer,
+		root: Pick<CurrentRoot, 'clientOf'>,
+		nodes: Pick<Nodes, 'inDirectory'>,
+		sockets: Pick<ClientSockets, 'of'> = new ClientSockets(),
+	) {
+		this.#cells = new Int32Array(buffer);
+		this.#lock = new SharedLock(this.#cells, LOCK);
+		this.#root = root;
+		this.#nodes = nodes;
+		this.#sockets = sockets;
+	}
+
+	/**
+	 * @returns the epoch, which grows when the client reconnects to a brick; a negative errno when the mount is out of use or its client dead
+	 */
+	look(generation: number): number {
+		const client = this.#root.clientOf(generation);
+		if (client === undefined) return -ERRNO.ENOTCONN;
+		// A local directory, or another FUSE filesystem.
+		if (client === 0) return 1;
+		return this.#lock.run(() => {
+			const nowMs = steadyMs();
+			const sockets = this.#sockets.of(client);
+			return sockets === undefined ? -ERRNO.ENOTCONN : this.#note(generation, sockets, nowMs);
+		});
+	}
+
+	/** As `look`, but uses the result of a look less than RECENT_MS ago. */
+	lookedLately(generation: number): number {
+		const cells = this.#cells;
+		const isRecent = msSince(Atomics.load(cells, LOOKED_AT)) < RECENT_MS;
+		return isRecent && cells[GENERATION] === generation ? Atomics.load(cells, EPOCH) : this.look(generation);
+	}
+
+	/** How the bricks stand to a lock taken in that epoch. @returns undefined when that is not known now */
+	standing(generation: number, epoch: number): Standing | undefined {
+		const client = this.#root.clientOf(generation);
+		if (client === undefined) return undefined;
+		if (client === 0) return {isKept: true, isMajority: true, areBack: true, areAll: true};
+		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
+		// Without a quorum nothing is read or written. Behind a fence the next generation finds out.
+		if (typeof state === 'number' || !state.includes('\nup = 1\n')) return undefined;
+		const bricks = state.match(/^child_up\[\d+\] = /gm)?.length ?? 0;
+		const up = state.match(/^child_up\[\d+\] = 1$/gm)?.length ?? 0;
+		const since = this.#lock.run(() => this.#connections().map(([, seenIn]) => seenIn));
+		const known = since.filter(seenIn => seenIn <= epoch).length;
+		return {
+			isKept: isKept(known, bricks),
+			isMajority: known * 2 > bricks,
+			// A brick that is connected and not up yet is still in its handshake.
+			areBack: since.length <= up,
+			areAll: up === bricks,
+		};
+	}
+
+	#connections(): ReadonlyArray<readonly [socket: number, seenIn: number]> {
+		const cells = this.#cells;
+		return Array.from({length: cells[COUNT]!}, (_, i) => {
+			const at = HEADER + i * WORDS;
+			return [cells[at]!, cells[at + 1]!];
+		});
+	}
+
+	#note(generation: number, sockets: readonly number[], nowMs: number): number {
+		const cells = this.#cells;
+		cells[LOOKED_AT] = nowMs;
+		if (generation < cells[GENERATION]!) return cells[EPOCH]!;
+		const isNew = generation > cells[GENERATION]!;
+		const before = new Map(isNew ? [] : this.#connections());
+		// Signed, as in the cells.
+		const now = sockets.slice(0, CONNECTIONS_MAX).map(socket => socket | 0);
+		if (isNew || now.some(socket => !before.has(socket))) cells[EPOCH] = cells[EPOCH]! + 1;
+		cells[GENERATION] = generation;
+		cells[COUNT] = now.length;
+		for (const [i, socket] of now.entries())
+			cells.set([socket, before.get(socket) ?? cells[EPOCH]!], HEADER + i * WORDS);
+		return cells[EPOCH]!;
+	}
+
+	#read(root: number, file: CString): string | number {
+		const fd = openat(root, file, O.RDONLY | O.CLOEXEC);
+		if (fd < 0) return fd;
+		const length = read(fd, this.#text);
+		close(fd);
+		return length < 0 ? length : this.#text.toString('latin1', 0, length);
+	}
+}

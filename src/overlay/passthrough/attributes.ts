@@ -1,0 +1,277 @@
+/** GETATTR, SETATTR, READLINK, STATFS and extended attributes on the backing. */
+import {type Caller, type FilesystemOps, type SetAttr, type StatfsReply} from '../../fuse/filesystem.ts';
+import {
+	fchmodat,
+	fchownat,
+	fstatfs,
+	KEEP_ID,
+	STATFS,
+	STATFS_SIZE,
+	type TimeChange,
+	utimensat,
+} from '../../posix/attributes.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, ftruncate, O} from '../../posix/files.ts';
+import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
+import {readlinkat} from '../../posix/names.ts';
+import {getxattr, listxattr, removexattr, setxattr} from '../../posix/xattr.ts';
+import {type Context} from '../context.ts';
+import {type Freshness} from '../caches/freshness.ts';
+import {isLost, repeatable} from '../guard.ts';
+import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
+import {ROOT_NODE} from '../tables/inode-layout.ts';
+import {pathOfDescriptor, reopen, statDescriptor, statKept} from '../nodes.ts';
+import {dropSetIds} from './set-ids.ts';
+
+// Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).
+
+/** GF_XATTR_TRIGGER_SYNC: features/changelog stores no attribute, but writes a record synchronously. */
+const TRIGGER = cstring('glusterfs.geo-rep.trigger-sync');
+const ON = Buffer.from('1');
+
+/**
+ * Returns when all earlier changes are on the servers' disks. AFR blames a server that is lost meanwhile for this file. Does nothing on a
+ * local backing, which has fsync(2) for that.
+ * @param fd of a file or directory; other types lack the attribute
+ * @returns 0, or an error of `isLost`
+ */
+const bringToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
+	if (!isShared) return 0;
+	const result = setxattr(pathOfDescriptor(fd), TRIGGER, ON);
+	// ESTALE: a file without a name does not survive a power cut anyway.
+	return isLost(result) && result !== -ERRNO.ESTALE ? result : 0;
+};
+
+const setSize = (fd: number, size: bigint, writable: boolean): number => {
+	if (writable) return ftruncate(fd, size);
+	const own = reopen(fd, O.WRONLY);
+	if (own < 0) return own;
+	const result = ftruncate(own, size);
+	close(own);
+	return result;
+};
+
+const timeOf = (time: SetAttr['atime']): TimeChange => time ?? 'omit';
+
+/** chown(-1, -1) arrives as a SETATTR without fields. It still clears the set-id bits and updates the ctime. */
+const isBareChown = ({mode, size, atime, mtime}: SetAttr): boolean =>
+	mode === undefined && size === undefined && atime === undefined && mtime === undefined;
+
+/**
+ * Makes all changes but that of the size, until one fails.
+ * @param fd may be an O_PATH descriptor
+ */
+const setOthers = (fd: number, change: SetAttr): number => {
+	// Owner before mode: chown clears the set-id bits, which a mode in the same request may set again.
+	if (change.uid !== undefined || change.gid !== undefined || isBareChown(change)) {
+		const result = fchownat(fd, EMPTY_PATH, change.uid ?? KEEP_ID, change.gid ?? KEEP_ID, AT.EMPTY_PATH);
+		if (result < 0) return result;
+	}
+	if (change.mode !== undefined) {
+		const result = fchmodat(AT_FDCWD, pathOfDescriptor(fd), change.mode & 0o7777);
+		if (result < 0) return result;
+	}
+	if (change.atime !== undefined || change.mtime !== undefined)
+		return utimensat(fd, EMPTY_PATH, timeOf(change.atime), timeOf(change.mtime), AT.EMPTY_PATH);
+	return 0;
+};
+
+export const attributeOperations = (
+	ctx: Context,
+): Pick<FilesystemOps, 'getattr' | 'setattr' | 'readlink' | 'statfs'> => {
+	const {guard, nodes, bindings, inodes, handles} = ctx;
+
+	const looked = (...where: Parameters<Context['lookedAt']>): void => {
+		ctx.lookedAt(...where);
+	};
+
+	/**
+	 * Whether a removed directory is still open on this node; puts its last attributes into `ctx.statx`. The kernel asks for them to check
+	 * permissions before a process goes on in the directory. ESTALE would reach the process; with attributes, its next lookup fails with
+	 * ENOENT, as on a local filesystem. (ADR-0071)
+	 */
+	const isOpenDirectory = (nodeid: number): boolean => {
+		const handle = inodes.typeOf(nodeid) === S_IFDIR ? handles.pinOpenOf(nodeid, 'directory') : undefined;
+		if (handle === undefined) return false;
+		const result = statKept(handle.fd, ctx.statx);
+		const toClose = handles.unpin(handle.fh);
+		if (toClose >= 0) close(toClose);
+		return result === 0;
+	};
+
+	const setSizeOf = (nodeid: number, change: SetAttr, size: bigint, generation: number): number => {
+		const {fh} = change;
+		if (fh === undefined) return nodes.withFile(nodeid, generation, fd => setSize(fd, size, false), true);
+		return bindings.withHandle(fh, generation, handle =>
+			setSize(handle.fd, size, (handle.flags & O.ACCMODE) !== O.RDONLY),
+		);
+	};
+
+	const setattr = (caller: Caller, nodeid: number, change: SetAttr, generation: number): number => {
+		if (change.size !== undefined) {
+			const result = setSizeOf(nodeid, change, change.size, generation);
+			if (result < 0) return result;
+		}
+		return nodes.withFile(
+			nodeid,
+			generation,
+			fd => {
+				// When the owner changes, the backing drops the set-id bits itself.
+				const killed = change.killSuidgid && change.size !== undefined ? dropSetIds(fd, caller) : 0;
+				if (killed < 0) return killed;
+				// Linux can't change the mode of a symbolic link; fchmodat through /proc would fail as well.
+				if (change.mode !== undefined && inodes.typeOf(nodeid) === S_IFLNK) return -ERRNO.EOPNOTSUPP;
+				const set = setOthers(fd, change);
+				if (set < 0) return set;
+				// The private mount has cached the attributes from the answer to the change. Read them before `bringToDisk`, which makes it
+				// drop them.
+				const got = statDescriptor(fd, ctx.statx);
+				if (got === 0 && nodeid === ROOT_NODE) ctx.root.store(generation, ctx.statx);
+				const settled = bringToDisk(ctx.freshness, fd);
+				return settled < 0 ? settled : got;
+			},
+			change.fh === undefined,
+		);
+	};
+
+	const statfs: FilesystemOps['statfs'] = () => {
+		const into = Buffer.alloc(STATFS_SIZE);
+		const result = guard.read(generation =>
+			nodes.inDirectory(ROOT_NODE, generation, fd => fstatfs(fd, into)),
+		);
+		if (result < 0) return result;
+		const reply: StatfsReply = {
+			blocks: into.readBigUInt64LE(STATFS.blocks),
+			bfree: into.readBigUInt64LE(STATFS.bfree),
+			bavail: into.readBigUInt64LE(STATFS.bavail),
+			files: into.readBigUInt64LE(STATFS.files),
+			ffree: into.readBigUInt64LE(STATFS.ffree),
+			bsize: Number(into.readBigUInt64LE(STATFS.bsize)),
+			namelen: Number(into.readBigUInt64LE(STATFS.namelen)),
+			frsize: Number(into.readBigUInt64LE(STATFS.frsize)),
+		};
+		return reply;
+	};
+
+	return {
+		getattr(_caller, nodeid, fh) {
+			// P5: each access to a sentinel checks the root's permissions first, so the root is answered from memory.
+			if (nodeid === ROOT_NODE) {
+				ctx.root.refresh();
+				ctx.root.read(ctx.statx);
+				return ctx.attrReply(nodeid);
+			}
+			const result = guard.read(generation =>
+				fh === undefined
+					? nodes.attributes(nodeid, generation, ctx.statx, looked)
+					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
+			);
+			if (result === -ERRNO.ESTALE && isOpenDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
+			if (result === -ERRNO.ESTALE && fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx))
+				return {statx: ctx.statx, attrTimeoutMs: ctx.times.attrTimeoutMs};
+			return result < 0 ? result : ctx.attrReply(nodeid);
+		},
+
+		setattr(caller, nodeid, change) {
+			if (change.size !== undefined) ctx.kept.forget(nodeid);
+			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), repeatable);
+			return result < 0 ? result : ctx.attrReply(nodeid);
+		},
+
+		readlink: (_caller, nodeid, into) =>
+			guard.read(generation => nodes.withFile(nodeid, generation, fd => readlinkat(fd, EMPTY_PATH, into))),
+
+		statfs,
+	};
+};
+
+// Extended attributes of the backing, in the namespaces that belong to users.
+
+type XattrOperations = Pick<FilesystemOps, 'setxattr' | 'getxattr' | 'listxattr' | 'removexattr'>;
+
+const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
+
+/**
+ * `trusted.*`, `glusterfs.*` and the like control replication and healing in GlusterFS. The kernel's permission check would ignore
+ * `system.posix_acl_*` (no FUSE_POSIX_ACL). The overlay supports neither.
+ */
+const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
+
+/**
+ * The overlay stores neither of these, as a GlusterFS mount by default, and answers ENODATA from memory. The kernel asks for the first at each
+ * write; the mount is nosuid, so it would have no effect. `ls -l` asks for the second of each file.
+ */
+const NEVER_STORED = ['security.capability', 'security.selinux'].map(name => Buffer.from(name));
+const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.equals(each));
+
+/** Room for a list from the backing: XATTR_LIST_MAX, linux/limits.h. */
+const LIST_MAX = 65536;
+
+const isOurs = (name: Buffer): boolean =>
+	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix)) && !isNeverStored(name);
+
+/**
+ * Moves the users' attributes to the front of a list of NUL-terminated names.
+ * @returns how many bytes they take
+ */
+export const filterNames = (list: Buffer): number => {
+	let kept = 0;
+	for (let start = 0; start < list.length;) {
+		const end = list.indexOf(0, start);
+		if (end < 0) break;
+		if (isOurs(list.subarray(start, end))) {
+			list.copy(list, kept, start, end + 1);
+			kept += end + 1 - start;
+		}
+		start = end + 1;
+	}
+	return kept;
+};
+
+export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperations => {
+	const list = Buffer.alloc(LIST_MAX);
+	const changed = (fd: number, result: number): number => (result < 0 ? result : bringToDisk(freshness, fd));
+
+	return {
+		setxattr(_caller, nodeid, name, value, flags) {
+			if (!isOurs(name)) return -EOPNOTSUPP;
+			return guard.mutate(
+				generation =>
+					nodes.withFile(
+						nodeid,
+						generation,
+						fd => changed(fd, setxattr(pathOfDescriptor(fd), name, value, flags)),
+						true,
+					),
+				// With XATTR_CREATE or XATTR_REPLACE a repeated call may get another answer.
+				flags === 0 ? repeatable : undefined,
+			);
+		},
+
+		getxattr(_caller, nodeid, name, into) {
+			if (!isOurs(name)) return isNeverStored(name) ? -ENODATA : -EOPNOTSUPP;
+			return guard.read(generation =>
+				nodes.withFile(nodeid, generation, fd => getxattr(pathOfDescriptor(fd), name, into)),
+			);
+		},
+
+		listxattr(_caller, nodeid, into) {
+			const result = guard.read(generation =>
+				nodes.withFile(nodeid, generation, fd => listxattr(pathOfDescriptor(fd), list)),
+			);
+			if (result <= 0) return result;
+			const size = filterNames(list.subarray(0, result));
+			if (into.length === 0) return size;
+			if (size > into.length) return -ERANGE;
+			list.copy(into, 0, 0, size);
+			return size;
+		},
+
+		removexattr(_caller, nodeid, name) {
+			if (!isOurs(name)) return -EOPNOTSUPP;
+			return guard.mutate(generation =>
+				nodes.withFile(nodeid, generation, fd => changed(fd, removexattr(pathOfDescriptor(fd), name)), true),
+			);
+		},
+	};
+};

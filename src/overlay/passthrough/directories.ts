@@ -1,0 +1,232 @@
+/** OPENDIR, READDIR, READDIRPLUS, RELEASEDIR on the backing. */
+import {type DirSink, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
+import {FOPEN} from '../../fuse/wire/abi.ts';
+import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, lseek, O} from '../../posix/files.ts';
+import {type Context, isVirtualName} from '../context.ts';
+import {GivenNames, keyOf} from './given-names.ts';
+import {ROOT_NODE} from '../tables/inode-layout.ts';
+import {isSettled} from '../caches/kept-pages.ts';
+
+type DirectoryOperations = Pick<FilesystemOps, 'opendir' | 'readdir' | 'releasedir'>;
+
+const CHUNK_BYTES = 65536;
+/** Chunks that each thread keeps: the kernel reads about a page at a time. */
+const CHUNKS = 4;
+/** An older chunk is read again, so that a slow reader sees changes in the directory. */
+const CHUNK_MAX_AGE_MS = 1000;
+/** How long to rely on attributes that the private mount cached with the names; it keeps them for 0.1 s. */
+const ATTRIBUTES_MAX_AGE_MS = 80;
+/**
+ * How many entries get attributes at the start of a listing, when the kernel always asks for them (READDIRPLUS_AUTO). If a process uses
+ * some of them, the kernel asks for the rest. A process that only wants names does not wait for a thousand of them.
+ */
+const UNASKED = 32;
+const SEEK_SET = 0;
+const DOT = 0x2e;
+
+/** Entries from one getdents64, and how far the kernel has read them. */
+interface Chunk {
+	fh: number;
+	/** The handle's descriptor, which is another one on another mount. */
+	fd: number;
+	/** The cookie of the next READDIR if the kernel goes on in order, and the offset of that entry in `data`. */
+	cookie: bigint;
+	at: number;
+	readonly data: Buffer;
+	readonly words: Uint32Array;
+	size: number;
+	readAtMs: number;
+}
+
+const newChunk = (): Chunk => {
+	const data = Buffer.alloc(CHUNK_BYTES);
+	const words = new Uint32Array(data.buffer, data.byteOffset, CHUNK_BYTES / Uint32Array.BYTES_PER_ELEMENT);
+	return {fh: 0, fd: -1, cookie: 0n, at: 0, data, words, size: 0, readAtMs: 0};
+};
+
+/** The directory that is listed. */
+interface OpenDirectory {
+	readonly fd: number;
+	readonly nodeid: number;
+	/** The thread that lists it. */
+	readonly asker: number;
+}
+
+const isDots = (name: Buffer): boolean =>
+	name[0] === DOT && (name.length === 1 || (name.length === 2 && name[1] === DOT));
+
+/** The chunks that a thread read last. */
+class Chunks {
+	readonly #chunks: Chunk[] = [];
+	#next = 0;
+
+	/** @returns a chunk positioned at that cookie, with size 0 at the end of the directory; or a negative errno */
+	at(fh: number, fd: number, cookie: bigint, maxAgeMs: number): Chunk | number {
+		const now = performance.now();
+		// Cookie 0 is a new listing or rewinddir(3), which must see the directory as it is.
+		if (cookie !== 0n)
+			for (const chunk of this.#chunks)
+				if (chunk.fh === fh && chunk.fd === fd && chunk.cookie === cookie && now - chunk.readAtMs < maxAgeMs)
+					// An empty chunk is the end of the directory, which the kernel asks for once more after the last names.
+					if (chunk.at < chunk.size || chunk.size === 0) return chunk;
+		return this.#read(fh, fd, cookie);
+	}
+
+	/** Drops the chunks of a closed handle, whose number may be used again. */
+	drop(fh: number): void {
+		for (const chunk of this.#chunks) if (chunk.fh === fh) chunk.fh = 0;
+	}
+
+	#read(fh: number, fd: number, cookie: bigint): Chunk | number {
+		const at = lseek(fd, cookie, SEEK_SET);
+		if (at < 0n) return Number(at);
+		const chunk = (this.#chunks[this.#next] ??= newChunk());
+		this.#next = (this.#next + 1) % CHUNKS;
+		const size = getdents64(fd, chunk.data);
+		chunk.fh = size < 0 ? 0 : fh;
+		chunk.fd = fd;
+		chunk.size = Math.max(0, size);
+		chunk.readAtMs = performance.now();
+		chunk.cookie = cookie;
+		chunk.at = 0;
+		return size < 0 ? size : chunk;
+	}
+}
+
+export const directoryOperations = (ctx: Context): DirectoryOperations => {
+	const {guard, nodes, handles, bindings, listings, freshness} = ctx;
+	const chunks = new Chunks();
+	const names = new GivenNames(handles);
+
+	/** @returns the entry with a lookup reference; undefined for `.` and `..`, or when the name was removed meanwhile */
+	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
+		if (isDots(name)) return undefined;
+		const entry = ctx.entryAt(fd, nodeid, name, asker);
+		return typeof entry === 'number' ? undefined : entry;
+	};
+
+	/** Lets the kernel cache the listing if the directory's time stamps are reliable: it drops a cached listing when the mtime changes. */
+	const cacheFlags = (nodeid: number, fd: number): number => {
+		const enough = listings.opened(nodeid, ctx.times.attrTimeoutMs) || !freshness.isShared;
+		if (ctx.times.attrTimeoutMs === 0 || nodes.descriptorNow(fd, ctx.statx) < 0) return 0;
+		if (!isSettled(ctx.statx, Date.now())) return 0;
+		const same = ctx.kept.mayKeep(nodeid, ctx.statx);
+		return FOPEN.CACHE_DIR | (same && enough ? FOPEN.KEEP_CACHE : 0);
+	};
+
+	const cookieAt = ({data}: Chunk, at: number): bigint => data.readBigInt64LE(at + DIRENT64.offset);
+	/** The same in 53 bits, without a bigint. */
+	const positionAt = ({words}: Chunk, at: number): number => {
+		const word = (at + DIRENT64.offset) >>> 2;
+		return (words[word + 1]! & 0x1f_ffff) * 2 ** 32 + words[word]!;
+	};
+	const nameAt = ({data}: Chunk, at: number): Buffer => {
+		const start = at + DIRENT64.name;
+		return data.subarray(start, start + nameLengthOf(data, at));
+	};
+
+	/**
+	 * Adds one entry to the answer, with its attributes.
+	 * @returns false when the answer is full
+	 */
+	const giveEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
+		const {data, at} = chunk;
+		const name = nameAt(chunk, at);
+		const entry = entryOf(directory, name);
+		if (entry === undefined) return sink.addRecord(data, chunk.words, at);
+		const ino = data.readBigUInt64LE(at + DIRENT64.ino);
+		if (sink.add(name, ino, data[at + DIRENT64.type]!, cookieAt(chunk, at), entry)) return true;
+		ctx.inodes.forget(entry.nodeid, 1);
+		return false;
+	};
+
+	/** Whether the private mount may have dropped the attributes that it cached with the chunk. */
+	const isOld = ({readAtMs}: Chunk): boolean =>
+		freshness.isShared && performance.now() - readAtMs >= ATTRIBUTES_MAX_AGE_MS;
+
+	/**
+	 * Adds entries of a chunk to the answer, from its position to its end, or until their attributes are too old.
+	 * @param attributes how many entries get attributes
+	 * @returns false when the answer is full
+	 */
+	const giveChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
+		const {data, words} = chunk;
+		// The root hides the backing's `.hekafs`.
+		const looksAtNames = directory.nodeid === ROOT_NODE;
+		let last = -1;
+		let full = false;
+		for (let left = attributes; chunk.at < chunk.size; left--) {
+			const key = keyOf(data, chunk.at + DIRENT64.name);
+			const isLeftOut =
+				names.has(key) || (looksAtNames && isVirtualName(directory.nodeid, nameAt(chunk, chunk.at)));
+			if (!isLeftOut) {
+				const given = left > 0 ? giveEntry(chunk, directory, sink) : sink.addRecord(data, words, chunk.at);
+				if (!given) {
+					full = true;
+					break;
+				}
+				names.add(positionAt(chunk, chunk.at), key);
+			}
+			last = chunk.at;
+			chunk.at += data[last + DIRENT64.recordLength]! | (data[last + DIRENT64.recordLength + 1]! << 8);
+			// Each further stat would ask the servers. Reading the directory again brings the attributes of the rest together.
+			if (left > 0 && isOld(chunk)) break;
+		}
+		if (last >= 0) chunk.cookie = cookieAt(chunk, last);
+		return !full;
+	};
+
+	/**
+	 * How many entries get attributes. The kernel asks for them at the start of a listing whether or not a process wants them. The private
+	 * mount has cached them with the names, except after a lock on this node: then each one would ask the servers.
+	 */
+	const attributesFrom = (offset: bigint): number => {
+		const cheap = freshness.isShared && !freshness.doubtsPrivateNames;
+		return offset === 0n && !cheap ? UNASKED : Infinity;
+	};
+
+	return {
+		opendir: (_caller, nodeid, flags) =>
+			guard.read(generation => {
+				const fd = nodes.open(nodeid, generation, O.RDONLY | O.DIRECTORY);
+				if (fd < 0) return fd;
+				const fh = handles.open({kind: 'directory', nodeid, fd, generation, flags});
+				if (fh !== 0) return {fh, openFlags: cacheFlags(nodeid, fd)};
+				close(fd);
+				return -ERRNO.ENFILE;
+			}),
+
+		readdir: ({pid}, nodeid, fh, offset, sink, plus) =>
+			guard.read(generation =>
+				bindings.withHandle(fh, generation, ({fd}) => {
+					listings.listed(nodeid, offset === 0n, plus);
+					const attributes = plus ? attributesFrom(offset) : 0;
+					const maxAgeMs = plus && freshness.isShared ? ATTRIBUTES_MAX_AGE_MS : CHUNK_MAX_AGE_MS;
+					const from = names.resume(fh, generation, offset);
+					// An error is better than a listing that silently lacks names.
+					if (from === undefined) return -ERRNO.ESTALE;
+					// The kernel must not keep a listing with positions of two mounts.
+					if (names.hasMoved) ctx.kept.forget(nodeid);
+					for (let cookie = from; ;) {
+						const chunk = chunks.at(fh, fd, cookie, maxAgeMs);
+						const isMore = typeof chunk !== 'number' && chunk.size > 0;
+						if (isMore && giveChunk(chunk, {fd, nodeid, asker: pid}, sink, attributes)) {
+							({cookie} = chunk);
+							continue;
+						}
+						names.keep(fh);
+						// After an error the kernel asks for the rest.
+						return typeof chunk === 'number' && !names.hasGiven ? chunk : 0;
+					}
+				}),
+			),
+
+		releasedir(_caller, _nodeid, fh) {
+			chunks.drop(fh);
+			const fd = handles.close(fh);
+			if (fd >= 0) close(fd);
+		},
+	};
+};

@@ -1,0 +1,238 @@
+/** OPEN, CREATE, TMPFILE, FLUSH, RELEASE, FSYNC on the backing: the life of a file handle. */
+import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
+import {FOPEN} from '../../fuse/wire/abi.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, fdatasync, fsync, O, openat} from '../../posix/files.ts';
+import {cstring} from '../../posix/libc.ts';
+import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
+import {STATX} from '../../posix/statx.ts';
+import {asCaller} from './as-caller.ts';
+import {checkName, type Context} from '../context.ts';
+import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
+import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
+import {type Handle} from '../tables/handle-layout.ts';
+import {decodeLocks} from '../locks/lock-ranges.ts';
+import {opensForWriting} from '../mutating.ts';
+import {reopen, statDescriptor} from '../nodes.ts';
+import {dropSetIds} from './set-ids.ts';
+
+type FileOperations = Pick<
+	FilesystemOps,
+	'open' | 'create' | 'tmpfile' | 'flush' | 'release' | 'fsync' | 'fsyncdir'
+>;
+type Created = Exclude<ReturnType<FilesystemOps['create']>, number>;
+
+/** How often CREATE starts over when another node makes and removes the name in between. */
+const TRIES = 8;
+const THIS_DIRECTORY = cstring('.');
+
+export const fileOperations = (ctx: Context): FileOperations => {
+	const {guard, nodes, handles, held, bindings} = ctx;
+
+	/**
+	 * Makes a handle for the descriptor, or closes it when the table of handles is full.
+	 * @param keep whether the kernel may keep its cached pages of the file
+	 */
+	const openHandle = (
+		nodeid: number,
+		fd: number,
+		flags: number,
+		generation: number,
+		keep = false,
+	): OpenReply | number => {
+		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
+		if (fh === 0) {
+			close(fd);
+			return -ERRNO.ENFILE;
+		}
+		// An append must reach the backing in one piece. The page cache may split it, and a writer on another node could get in between.
+		// O_DIRECT asks to bypass the cache anyway.
+		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keep ? FOPEN.KEEP_CACHE : 0;
+		return {fh, openFlags};
+	};
+
+	/** Answers CREATE or TMPFILE with the file of `fd`. */
+	const created = (
+		fd: number,
+		flags: number,
+		generation: number,
+		entry: () => Entry | number,
+	): Created | number => {
+		const result = statDescriptor(fd, ctx.statx);
+		const given = result < 0 ? result : entry();
+		if (typeof given === 'number') {
+			close(fd);
+			return given;
+		}
+		const open = openHandle(given.nodeid, fd, flags, generation);
+		if (typeof open !== 'number') return {entry: given, open};
+		ctx.inodes.forget(given.nodeid, 1);
+		return open;
+	};
+
+	/**
+	 * Opens a file that another node has made since the kernel found the name free. The kernel checks no permissions on a file that it
+	 * believes to be new, so open(2) runs with the caller's ids. Where that gives EACCES, the answer is ESTALE: the kernel looks the name up
+	 * again and checks the permissions itself.
+	 */
+	const openFound = (caller: Caller, directory: number, name: Buffer, flags: number): number => {
+		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
+		if (found < 0) return found;
+		const result = statDescriptor(found, ctx.statx);
+		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
+		// Not a regular file: after ESTALE the kernel looks the name up again and treats it as what it is.
+		const fd =
+			result < 0 ? result : isFile ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
+		close(found);
+		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
+	};
+
+	/** Always tries O_EXCL first: of several nodes, exactly one makes the file. */
+	const createFile = (
+		caller: Caller,
+		directory: number,
+		name: Buffer,
+		flags: number,
+		mode: number,
+	): number => {
+		const openFlags = bindings.backingFlags(flags);
+		for (let tries = 0; tries < TRIES; tries++) {
+			const fd = asCaller(caller, directory, () =>
+				openat(directory, name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
+			);
+			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
+			const found = openFound(caller, directory, name, openFlags | (flags & O.TRUNC));
+			if (found !== -ERRNO.ENOENT) return found;
+		}
+		return -ERRNO.ESTALE;
+	};
+
+	/** POSIX: closing any descriptor of a file releases all locks that the process has on it. */
+	const dropLocks = (nodeid: number, owner: bigint): void => {
+		const lock = handles.pinLockOf(nodeid, owner);
+		if (lock !== undefined) bindings.release(lock, () => endLock(lock));
+	};
+
+	/** Unlocks explicitly: for a file without a name the descriptor may be a dup(2), and closing that releases no lock. */
+	const endLock = (lock: Handle): void =>
+		held.exclusively(lock.fh, () => {
+			if (decodeLocks(handles.bytesOf(lock.fh)).ranges.length > 0)
+				ofdSetLock(lock.fd, F.UNLCK, 0n, OFFSET_MAX);
+			// A lost lock stays marked: its holder still gets an error, at the latest from this close(2).
+			for (const each of bindings.usedWith(lock)) if (!held.isLost(each)) held.letGo(each);
+			handles.close(lock.fh);
+		});
+
+	/**
+	 * Releases the locks of an open file description (F_OFD_SETLK), which end with it. For their owner the kernel sends no FLUSH, only this
+	 * RELEASE. A process with POSIX locks through this handle has closed it before, which released them.
+	 */
+	const endLocksVia = (nodeid: number, fh: number): void => {
+		for (const lock of handles.pinLocksOf(nodeid))
+			bindings.release(lock, () => {
+				if (decodeLocks(handles.bytesOf(lock.fh)).via === fh) endLock(lock);
+			});
+	};
+
+	const sync = (fh: number, dataOnly: boolean): number =>
+		guard.finish(generation =>
+			bindings.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
+		);
+
+	return {
+		open(caller, nodeid, flags, killSuidgid) {
+			const run = (generation: number): OpenReply | number => {
+				const openFlags = bindings.backingFlags(flags);
+				if ((flags & O.TRUNC) !== 0) {
+					const fd = nodes.open(nodeid, generation, openFlags | O.TRUNC);
+					if (fd < 0) return fd;
+					// The file is truncated already: a failure to drop the set-id bits must not fail the open.
+					if (killSuidgid) dropSetIds(fd, caller);
+					return openHandle(nodeid, fd, flags, generation);
+				}
+				const fd = nodes.openFile(nodeid, generation, openFlags, ctx.statx);
+				if (fd < 0) return fd;
+				const keep = ctx.kept.mayKeep(nodeid, ctx.statx);
+				const readsPages = (flags & O.ACCMODE) !== O.WRONLY && (flags & (O.APPEND | O.DIRECT)) === 0;
+				if (!keep && readsPages && ctx.freshness.isShared) {
+					// The private mount has the length anew, too, when the kernel asks for it.
+					const anew = statDescriptor(fd, ctx.statx, true);
+					if (anew < 0) {
+						close(fd);
+						return anew;
+					}
+					ctx.freshness.doubtLength(nodeid);
+				}
+				ctx.memoryOpens.seen(nodeid, ctx.statx);
+				return openHandle(nodeid, fd, flags, generation, keep);
+			};
+			if (opensForWriting(flags)) return guard.mutate(run, repeatable);
+			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? run(generation));
+		},
+
+		create(caller, parent, name, flags, mode) {
+			const checked = checkName(parent, name);
+			if (checked < 0) return checked;
+			let made = false;
+			let tried = guard.isRepeated();
+			return guard.mutate<Created | number>(
+				generation =>
+					nodes.inDirectory(parent, generation, (directory): Created | number => {
+						if (!made && ctx.isDenied(directory, parent, name)) return -ERRNO.ENOTCONN;
+						tried = true;
+						const fd = made
+							? openFound(caller, directory, name, bindings.backingFlags(flags))
+							: createFile(caller, directory, name, flags, mode);
+						if (fd < 0) return fd;
+						made = true;
+						ctx.changed(parent, directory, generation);
+						return created(fd, flags, generation, () => ctx.entry(parent, name));
+					}),
+				generation =>
+					// Without O_EXCL it does not matter which node made the file. With it, only one caller may be told that it made the
+					// file.
+					made || !tried || (flags & O.EXCL) === 0
+						? NOT_DONE
+						: nodes.inDirectory(parent, generation, directory => {
+								const found = nodes.nameAnew(directory, parent, name, ctx.statx);
+								return found === 0 ? UNKNOWN : found === -ERRNO.ENOENT ? NOT_DONE : found;
+							}),
+			);
+		},
+
+		tmpfile(caller, parent, flags, mode) {
+			const run = (generation: number): Created | number =>
+				nodes.inDirectory(parent, generation, (directory): Created | number => {
+					const openFlags = bindings.backingFlags(flags) | (flags & O.EXCL) | O.TMPFILE | O.CLOEXEC;
+					const fd = asCaller(caller, directory, () =>
+						openat(directory, THIS_DIRECTORY, openFlags, mode & 0o7777),
+					);
+					if (fd < 0) return fd;
+					return created(fd, flags, generation, () => {
+						const identity = readIdentity(ctx.statx, newIdentity());
+						return ctx.entryOf(ctx.inodes.referenceUnnamed(identity));
+					});
+				});
+			return guard.mutate(run, repeatable);
+		},
+
+		flush(_caller, nodeid, fh, lockOwner) {
+			dropLocks(nodeid, lockOwner);
+			const handle = handles.pin(fh);
+			if (handle === undefined) return -ERRNO.EBADF;
+			const writable = bindings.release(handle, () => opensForWriting(handle.flags));
+			// Each close(2) may report an error of earlier writes.
+			return writable ? guard.finish(generation => bindings.flush(fh, generation)) : 0;
+		},
+
+		release: (_caller, nodeid, fh) => {
+			// First: a thread that opens a handle for locks through this one meanwhile either sees that, or its handle is found.
+			const fd = handles.close(fh);
+			endLocksVia(nodeid, fh);
+			if (fd >= 0) close(fd);
+		},
+
+		fsync: (_caller, _nodeid, fh, dataOnly) => sync(fh, dataOnly),
+		fsyncdir: (_caller, _nodeid, fh, dataOnly) => sync(fh, dataOnly),
+	};
+};

@@ -1,0 +1,182 @@
+/** flock and POSIX locks, forwarded to the backing so that they hold between nodes. */
+import {type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
+import {close, dup, O} from '../../posix/files.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
+import {notReady} from '../generations/bindings.ts';
+import {type Context} from '../context.ts';
+import {type Handle} from '../tables/handle-layout.ts';
+import {applyLock, conflicts, decodeLocks, encodeLocks, overlaps} from '../locks/lock-ranges.ts';
+
+type LockOperations = Pick<FilesystemOps, 'getlk' | 'setlk'>;
+
+const {EAGAIN, EACCES, EBADF, EBADFD, ENOLCK, ESTALE} = ERRNO;
+
+const FLOCK_OPERATIONS = new Map<number, number>([
+	[F.RDLCK, LOCK.SH],
+	[F.WRLCK, LOCK.EX],
+	[F.UNLCK, LOCK.UN],
+]);
+
+/**
+ * Whether the answer to a request for a lock means that an earlier one of the same owner may be gone, too: if AFR gets a lock from fewer bricks
+ * than a quorum, it releases it on the others, even if it was held there before (ADR-0070).
+ */
+const isTakenBack = (result: number): boolean => notReady(result) === -ERRNO.ENOTCONN;
+
+export const lockOperations = (ctx: Context): LockOperations => {
+	const {guard, nodes, handles, held, bindings, connections, root} = ctx;
+
+	/**
+	 * Locks or unlocks through a handle. If the handle has lost a lock, this fails with EBADFD, even when it unlocks; afterwards the handle
+	 * is usable again.
+	 * @param change locks or unlocks; returns its result, and whether the handle still holds a lock
+	 */
+	const changeLock = (
+		fh: number,
+		generation: number,
+		{type, request, undoes}: LockRequest,
+		change: (fd: number) => readonly [result: number, locked: boolean],
+	): number => {
+		// During a change of the server set another node may still have the lock: it may be cut off, or not have taken the lock on the new
+		// servers yet.
+		const endMs = performance.now() + guard.waitMs;
+		const leftMs = (): number => Math.max(0, endMs - performance.now());
+		if (type !== F.UNLCK && !(guard.awaitSwitch() && root.awaitLocks(generation, leftMs())))
+			return root.generation === generation ? -EAGAIN : -ESTALE;
+		return bindings.withAny(fh, generation, handle =>
+			held.exclusively(fh, () => {
+				// The handle has moved to another generation meanwhile: a lock on this descriptor would protect nothing.
+				const bound = bindings.boundIn(fh, generation) ?? -ESTALE;
+				if (bound < 0) return bound;
+				if (undoes === true && held.lockedBy(fh) !== request) return 0;
+				const isLost = held.isLost(fh);
+				if (isLost && type !== F.UNLCK) return -EBADFD;
+				// Look before locking: a brick that restarts in between has forgotten the lock.
+				const epoch = type === F.UNLCK ? 0 : connections.look(generation);
+				if (epoch < 0) return epoch;
+				const used = bindings.usedWith(handle);
+				const [result, locked] = change(handle.fd);
+				const uses = locked ? bindings.usedWith(handle) : [];
+				for (const each of used) if (!uses.includes(each)) held.letGo(each);
+				if (result < 0) return notReady(result);
+				if (type !== F.UNLCK) held.setLockedBy(fh, request);
+				if (!isLost) for (const each of uses) held.had(each, epoch);
+				if (locked && held.added()) root.wake();
+				return isLost ? -EBADFD : result;
+			}),
+		);
+	};
+
+	const setFlock = (lock: LockRequest): number => {
+		const {fh} = lock;
+		const operation = FLOCK_OPERATIONS.get(lock.type) ?? LOCK.UN;
+		return guard.read(generation =>
+			changeLock(fh, generation, lock, fd => {
+				const before = held.flockOf(fh);
+				const result = flock(fd, operation | LOCK.NB);
+				if (result === 0) held.setFlock(fh, operation === LOCK.UN ? 0 : operation);
+				// flock(2) gives up the shared lock when it can't convert it. Otherwise two processes that both want the exclusive lock
+				// would wait for each other for ever.
+				else if (result === -EAGAIN && held.flockOf(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
+					held.setFlock(fh, 0);
+				else if (before !== 0 && operation !== LOCK.UN && isTakenBack(result)) held.lose(fh);
+				const replaces = result === 0 && before !== 0 && operation !== LOCK.UN;
+				return [replaces ? 1 : result, held.flockOf(fh) !== 0];
+			}),
+		);
+	};
+
+	/**
+	 * Opens a descriptor for the owner's locks: each owner needs an open file description of its own. GlusterFS can't reopen a file without
+	 * a name. There a dup(2) of the client's descriptor serves, and only processes that share that descriptor are not told apart.
+	 */
+	const descriptorFor = (nodeid: number, via: number, generation: number): number => {
+		const fd = nodes.open(nodeid, generation, O.RDWR);
+		return fd === -ESTALE ? bindings.withHandle(via, generation, handle => dup(handle.fd)) : fd;
+	};
+
+	/** Makes the handle for the owner's locks, and pins it. */
+	const openLock = (nodeid: number, {owner, fh: via}: LockRequest, generation: number): Handle | number => {
+		const fd = descriptorFor(nodeid, via, generation);
+		if (fd < 0) return fd;
+		const handle = handles.openLock(
+			{kind: 'lock', nodeid, fd, generation, flags: O.RDWR, owner},
+			// Releasing the file handle must also close this one, even if it never got a lock.
+			encodeLocks({via, ranges: []}),
+		);
+		if (handle?.fd !== fd) {
+			close(fd);
+			return handle ?? -ENOLCK;
+		}
+		if (bindings.boundIn(via, generation) !== -EBADF) return handle;
+		// The client was killed while this thread opened the file: the file handle's release has not seen the new one.
+		handles.close(handle.fh);
+		return bindings.release(handle, () => -EBADF);
+	};
+
+	const setOwned = (nodeid: number, lock: LockRequest): number =>
+		guard.read(generation => {
+			let owned = handles.pinLockOf(nodeid, lock.owner);
+			if (owned === undefined) {
+				if (lock.type === F.UNLCK) return 0;
+				const made = openLock(nodeid, lock, generation);
+				if (typeof made === 'number') return made;
+				owned = made;
+			}
+			const own = owned;
+			const {fh} = own;
+			return bindings.release(owned, () =>
+				changeLock(fh, generation, lock, fd => {
+					const {ranges} = decodeLocks(handles.bytesOf(fh));
+					const result = ofdSetLock(fd, lock.type, lock.start, lock.end);
+					// POSIX allows EACCES and EAGAIN; Linux gives EAGAIN.
+					if (result < 0) {
+						const isLost =
+							lock.type !== F.UNLCK && ranges.some(range => overlaps(range, lock)) && isTakenBack(result);
+						if (isLost) bindings.lose(own);
+						return [result === -EACCES ? -EAGAIN : result, ranges.length > 0];
+					}
+					// A lock that is not recorded would be lost with the next generation: without room for it, unlock.
+					const after = applyLock(ranges, lock);
+					if (handles.setBytes(fh, encodeLocks({via: lock.fh, ranges: after})))
+						return [ranges.some(range => overlaps(range, lock)) ? 1 : result, after.length > 0];
+					ofdSetLock(fd, F.UNLCK, lock.start, lock.end);
+					return [-ENOLCK, ranges.length > 0];
+				}),
+			);
+		});
+
+	/**
+	 * The process that holds a conflicting lock. The backing sees only this node's descriptors; the table of handles has the process ids.
+	 * @returns 0 when the lock is another node's
+	 */
+	const holderOf = (nodeid: number, wanted: ByteLock): number => {
+		let pid = 0;
+		for (const held of handles.pinLocksOf(nodeid))
+			bindings.release(held, () => {
+				const {ranges} = decodeLocks(handles.bytesOf(held.fh));
+				pid ||= ranges.find(range => conflicts(range, wanted))?.pid ?? 0;
+			});
+		return pid;
+	};
+
+	return {
+		getlk: (_caller, nodeid, lock) =>
+			guard.read(generation => {
+				// Test through the owner's own descriptor: its own locks must not conflict.
+				const held = handles.pinLockOf(nodeid, lock.owner) ?? handles.pin(lock.fh);
+				if (held === undefined) return -EBADF;
+				return bindings.release(held, () =>
+					bindings.withHandle(held.fh, generation, ({fd}): LockRequest | number => {
+						const found = ofdGetLock(fd, lock.type, lock.start, lock.end);
+						if (typeof found === 'number') return found;
+						const pid = found.pid > 0 || found.type === F.UNLCK ? found.pid : holderOf(nodeid, found);
+						return {...lock, ...found, pid: Math.max(0, pid)};
+					}),
+				);
+			}),
+
+		setlk: (_caller, nodeid, lock) => (lock.flock ? setFlock(lock) : setOwned(nodeid, lock)),
+	};
+};

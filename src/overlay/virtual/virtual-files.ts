@@ -1,0 +1,301 @@
+/** The operations on `/etc/hekafs/.hekafs/` and its files. They are answered from memory and never wait for the backing (P5). */
+import {
+	type Attributes,
+	type AttrReply,
+	type Caller,
+	type DirSink,
+	type Entry,
+	type FilesystemOps,
+	type OpenReply,
+	type SetAttr,
+	type StatfsReply,
+} from '../../fuse/filesystem.ts';
+import {FOPEN} from '../../fuse/wire/abi.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {O} from '../../posix/files.ts';
+import {DT} from '../../posix/names.ts';
+import {STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {type Board} from './board.ts';
+import {isVirtualName} from '../context.ts';
+import {type Guard} from '../guard.ts';
+import {type HandleTable} from '../tables/handle-table.ts';
+import {S_IFDIR, S_IFREG} from '../tables/identity.ts';
+import {NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {
+	CONTROL_WORDS,
+	type ControlWord,
+	isVirtualNode,
+	sentinelIndex,
+	sentinelNode,
+	sentinelNodeAt,
+	sentinelRow,
+	SENTINELS,
+	VIRTUAL_DIRECTORY_NODE,
+	virtualIno,
+} from './sentinels.ts';
+
+const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM} = ERRNO;
+
+/**
+ * Ten years. The kernel may keep the directory's dentry and attributes for good. To look the directory up again it would need the root's
+ * inode lock, which a CREATE that hangs in the backing may hold.
+ */
+const FOREVER_MS = 315_360_000_000;
+
+const CONTROL_NODE = sentinelNode(Buffer.from('control'));
+/** The longest word with its newline is shorter. */
+const CONTROL_MAX_BYTES = 64;
+
+const isControlWord = (text: string): text is ControlWord => CONTROL_WORDS.some(word => word === text);
+
+export interface VirtualParts {
+	readonly board: Board;
+	readonly handles: HandleTable;
+	readonly guard: Guard;
+	readonly onControl: (word: ControlWord) => void;
+}
+
+export class VirtualFiles {
+	readonly #board: Board;
+	readonly #handles: HandleTable;
+	readonly #guard: Guard;
+	readonly #onControl: (word: ControlWord) => void;
+	readonly #statx = Buffer.alloc(STATX_SIZE);
+	readonly #startedMs = Date.now();
+
+	constructor({board, handles, guard, onControl}: VirtualParts) {
+		this.#board = board;
+		this.#handles = handles;
+		this.#guard = guard;
+		this.#onControl = onControl;
+	}
+
+	/** The virtual directory as an entry of the root. */
+	directoryEntry(): Entry {
+		return {...this.#attributes(VIRTUAL_DIRECTORY_NODE), ...this.#node(VIRTUAL_DIRECTORY_NODE, FOREVER_MS)};
+	}
+
+	lookup(parent: number, name: Buffer): Entry | number {
+		const nodeid = parent === VIRTUAL_DIRECTORY_NODE ? sentinelNode(name) : undefined;
+		if (nodeid === undefined || !this.#exists(nodeid)) return -ENOENT;
+		return {...this.#attributes(nodeid), ...this.#node(nodeid, 0)};
+	}
+
+	getattr(nodeid: number): AttrReply | number {
+		if (!this.#exists(nodeid)) return -ENOENT;
+		const attrTimeoutMs = nodeid === VIRTUAL_DIRECTORY_NODE ? FOREVER_MS : 0;
+		return {...this.#attributes(nodeid), attrTimeoutMs};
+	}
+
+	/** Allows a change of size, with which `echo word >control` begins, and nothing else. */
+	setattr(nodeid: number, change: SetAttr): AttrReply | number {
+		const {mode, uid, gid, atime, mtime, size} = change;
+		const others = [mode, uid, gid, atime, mtime].some(value => value !== undefined);
+		if (nodeid !== CONTROL_NODE || others || size === undefined) return -EPERM;
+		return this.getattr(nodeid);
+	}
+
+	open(nodeid: number, flags: number): OpenReply | number {
+		if (nodeid === VIRTUAL_DIRECTORY_NODE) return -EISDIR;
+		if (!this.#exists(nodeid)) return -ENOENT;
+		const writing = (flags & O.ACCMODE) !== O.RDONLY;
+		// Root passes the kernel's check of modes, but may not write these texts either.
+		if (writing !== (nodeid === CONTROL_NODE)) return -EACCES;
+		const {text} = this.#board.read(sentinelIndex(nodeid));
+		const fh = this.#handles.openText(nodeid, flags, text);
+		return fh === 0 ? -ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
+	}
+
+	read(nodeid: number, fh: number, offset: bigint, into: Buffer): number {
+		const count = this.#handles.readText(fh, Number(offset), into);
+		// Without a copy the text may change between two reads.
+		if (count === undefined)
+			return this.#board.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
+		return count < 0 ? -EBADF : count;
+	}
+
+	/** Takes one word per write, with or without a newline. */
+	write(caller: Caller, nodeid: number, data: Buffer): number {
+		if (nodeid !== CONTROL_NODE) return -EPERM;
+		if (caller.uid !== 0) return -EPERM;
+		const word = data.length <= CONTROL_MAX_BYTES ? data.toString('latin1').trim() : '';
+		if (!isControlWord(word)) return -EINVAL;
+		this.#onControl(word);
+		return data.length;
+	}
+
+	opendir(nodeid: number): OpenReply | number {
+		if (nodeid !== VIRTUAL_DIRECTORY_NODE) return -ERRNO.ENOTDIR;
+		const fh = this.#handles.openText(nodeid, 0, Buffer.alloc(0));
+		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
+	}
+
+	/** Cookies are positions in the list of all virtual files, so they stay valid when some appear or disappear. */
+	readdir(offset: bigint, sink: DirSink): number {
+		let next = offset;
+		if (next === 0n && sink.add(Buffer.from('.'), virtualIno(VIRTUAL_DIRECTORY_NODE), DT.DIR, 1n)) next = 1n;
+		if (next === 1n && sink.add(Buffer.from('..'), BigInt(ROOT_NODE), DT.DIR, 2n)) next = 2n;
+		if (next < 2n) return 0;
+		for (let index = Number(next) - 2; index < SENTINELS.length; index++) {
+			const nodeid = sentinelNodeAt(index);
+			const name = Buffer.from(SENTINELS[index]!.name);
+			if (!this.#exists(nodeid)) continue;
+			if (!sink.add(name, virtualIno(nodeid), DT.REG, BigInt(index + 3))) break;
+		}
+		return 0;
+	}
+
+	release(fh: number): void {
+		this.#handles.close(fh);
+	}
+
+	#exists(nodeid: number): boolean {
+		if (nodeid === VIRTUAL_DIRECTORY_NODE) return true;
+		return sentinelRow(nodeid)?.exists(this.#guard.view()) ?? false;
+	}
+
+	#node(
+		nodeid: number,
+		timeoutMs: number,
+	): Pick<Entry, 'nodeid' | 'generation' | 'entryTimeoutMs' | 'attrTimeoutMs'> {
+		return {nodeid, generation: 0, entryTimeoutMs: timeoutMs, attrTimeoutMs: timeoutMs};
+	}
+
+	/** Attributes of the virtual directory or of one of its files, as a `struct statx`. */
+	#attributes(nodeid: number): Attributes {
+		const row = sentinelRow(nodeid);
+		const index = sentinelIndex(nodeid);
+		const text = row === undefined ? undefined : this.#board.describe(index);
+		const length = nodeid === CONTROL_NODE ? 0 : (text?.length ?? 0);
+		const changedMs = text !== undefined && text.changedMs !== 0 ? text.changedMs : this.#startedMs;
+		const out = this.#statx;
+		out.writeUInt32LE(4096, STATX.blksize);
+		out.writeUInt32LE(row === undefined ? 2 : 1, STATX.nlink);
+		out.writeUInt16LE(row === undefined ? S_IFDIR | 0o555 : S_IFREG | row.mode, STATX.mode);
+		out.writeBigUInt64LE(virtualIno(nodeid), STATX.ino);
+		out.writeBigUInt64LE(BigInt(length), STATX.size);
+		out.writeBigUInt64LE(BigInt(Math.ceil(length / 512)), STATX.blocks);
+		for (const [sec, nsec] of [
+			[STATX.atimeSec, STATX.atimeNsec],
+			[STATX.mtimeSec, STATX.mtimeNsec],
+			[STATX.ctimeSec, STATX.ctimeNsec],
+		] as const) {
+			out.writeBigInt64LE(BigInt(Math.floor(changedMs / 1000)), sec);
+			out.writeUInt32LE((changedMs % 1000) * 1_000_000, nsec);
+		}
+		return {statx: out};
+	}
+}
+
+// Sends each request either to the virtual files or to the backing's operations.
+
+/** The answer of statfs for the virtual directory: a filesystem without room. */
+const NO_SPACE: StatfsReply = {
+	blocks: 0n,
+	bfree: 0n,
+	bavail: 0n,
+	files: 0n,
+	ffree: 0n,
+	bsize: 4096,
+	namelen: NAME_MAX,
+	frsize: 4096,
+};
+
+/** Nothing can be made, moved or removed there, and nothing but `control` be written. */
+const names = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
+	lookup(caller, parent, name) {
+		if (isVirtualName(parent, name)) return virtual.directoryEntry();
+		return isVirtualNode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
+	},
+	symlink: (caller, parent, ...rest) =>
+		isVirtualNode(parent) ? -EPERM : backing.symlink(caller, parent, ...rest),
+	mknod: (caller, parent, ...rest) =>
+		isVirtualNode(parent) ? -EPERM : backing.mknod(caller, parent, ...rest),
+	mkdir: (caller, parent, ...rest) =>
+		isVirtualNode(parent) ? -EPERM : backing.mkdir(caller, parent, ...rest),
+	unlink: (caller, parent, name) => (isVirtualNode(parent) ? -EPERM : backing.unlink(caller, parent, name)),
+	rmdir: (caller, parent, name) => (isVirtualNode(parent) ? -EPERM : backing.rmdir(caller, parent, name)),
+	rename: (caller, parent, name, newParent, ...rest) =>
+		isVirtualNode(parent) || isVirtualNode(newParent)
+			? -EPERM
+			: backing.rename(caller, parent, name, newParent, ...rest),
+	link: (caller, nodeid, newParent, newName) =>
+		isVirtualNode(nodeid) || isVirtualNode(newParent)
+			? -EPERM
+			: backing.link(caller, nodeid, newParent, newName),
+	create: (caller, parent, ...rest) =>
+		isVirtualNode(parent) ? -EPERM : backing.create(caller, parent, ...rest),
+	tmpfile: (caller, parent, ...rest) =>
+		isVirtualNode(parent) ? -EPERM : backing.tmpfile(caller, parent, ...rest),
+});
+
+const files = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
+	getattr: (caller, nodeid, fh) =>
+		isVirtualNode(nodeid) ? virtual.getattr(nodeid) : backing.getattr(caller, nodeid, fh),
+	setattr: (caller, nodeid, change) =>
+		isVirtualNode(nodeid) ? virtual.setattr(nodeid, change) : backing.setattr(caller, nodeid, change),
+	readlink: (caller, nodeid, into) =>
+		isVirtualNode(nodeid) ? -EINVAL : backing.readlink(caller, nodeid, into),
+	open: (caller, nodeid, flags, ...rest) =>
+		isVirtualNode(nodeid) ? virtual.open(nodeid, flags) : backing.open(caller, nodeid, flags, ...rest),
+	read: (caller, nodeid, fh, offset, flags, into) =>
+		isVirtualNode(nodeid)
+			? virtual.read(nodeid, fh, offset, into)
+			: backing.read(caller, nodeid, fh, offset, flags, into),
+	write: (caller, nodeid, fh, offset, flags, data, ...rest) =>
+		isVirtualNode(nodeid)
+			? virtual.write(caller, nodeid, data)
+			: backing.write(caller, nodeid, fh, offset, flags, data, ...rest),
+	flush: (caller, nodeid, fh, owner) =>
+		isVirtualNode(nodeid) ? 0 : backing.flush(caller, nodeid, fh, owner),
+	release(caller, nodeid, fh, flockOwner) {
+		if (isVirtualNode(nodeid)) virtual.release(fh);
+		else backing.release(caller, nodeid, fh, flockOwner);
+	},
+	fsync: (caller, nodeid, fh, dataOnly) =>
+		isVirtualNode(nodeid) ? 0 : backing.fsync(caller, nodeid, fh, dataOnly),
+	opendir: (caller, nodeid, flags) =>
+		isVirtualNode(nodeid) ? virtual.opendir(nodeid) : backing.opendir(caller, nodeid, flags),
+	readdir: (caller, nodeid, fh, offset, sink, plus) =>
+		isVirtualNode(nodeid)
+			? virtual.readdir(offset, sink)
+			: backing.readdir(caller, nodeid, fh, offset, sink, plus),
+	releasedir(caller, nodeid, fh) {
+		if (isVirtualNode(nodeid)) virtual.release(fh);
+		else backing.releasedir(caller, nodeid, fh);
+	},
+	fsyncdir: (caller, nodeid, fh, dataOnly) =>
+		isVirtualNode(nodeid) ? 0 : backing.fsyncdir(caller, nodeid, fh, dataOnly),
+	statfs: (caller, nodeid) => (isVirtualNode(nodeid) ? NO_SPACE : backing.statfs(caller, nodeid)),
+});
+
+const rarities = (backing: FilesystemOps): Partial<FilesystemOps> => ({
+	setxattr: (caller, nodeid, ...rest) =>
+		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.setxattr(caller, nodeid, ...rest),
+	getxattr: (caller, nodeid, ...rest) =>
+		isVirtualNode(nodeid) ? -ENODATA : backing.getxattr(caller, nodeid, ...rest),
+	listxattr: (caller, nodeid, into) => (isVirtualNode(nodeid) ? 0 : backing.listxattr(caller, nodeid, into)),
+	removexattr: (caller, nodeid, name) =>
+		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.removexattr(caller, nodeid, name),
+	fallocate: (caller, nodeid, ...rest) =>
+		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
+	lseek: (caller, nodeid, ...rest) =>
+		isVirtualNode(nodeid) ? -EINVAL : backing.lseek(caller, nodeid, ...rest),
+	// The kernel copies by reading and writing then.
+	copyFileRange: (caller, from, to, length) =>
+		isVirtualNode(from.nodeid) || isVirtualNode(to.nodeid)
+			? -EOPNOTSUPP
+			: backing.copyFileRange(caller, from, to, length),
+	getlk: (caller, nodeid, lock) =>
+		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.getlk(caller, nodeid, lock),
+	setlk: (caller, nodeid, lock) =>
+		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
+});
+
+/** The backing's operations, with the virtual directory put over them. */
+export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): FilesystemOps => ({
+	...backing,
+	...names(backing, virtual),
+	...files(backing, virtual),
+	...rarities(backing),
+});
