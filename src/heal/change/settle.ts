@@ -3,7 +3,13 @@ import {describeError, HekafsError} from '../../errors.ts';
 import {JOURNAL_DIRECTORY} from '../../journal/format.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {hasServer, sameSet, type ServerSet} from '../../membership/server-set.ts';
-import {afterAccepts, afterPromises, ballotAbove, type VoteOutcome, type Word} from '../../membership/vote.ts';
+import {
+	afterAccepts,
+	afterPromises,
+	ballotAbove,
+	type VoteOutcome,
+	type Word,
+} from '../../membership/vote.ts';
 import {adopt} from '../adopt.ts';
 import {holdsInitialTreeOnly} from '../initialise.ts';
 import {type Node} from '../node.ts';

@@ -4,7 +4,16 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
 import {AT, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {flock, LOCK} from '../../posix/locks.ts';
-import {linkat, lookAgain, mkdirat, mknodat, RENAME, renameat2, symlinkat, unlinkat} from '../../posix/names.ts';
+import {
+	linkat,
+	lookAgain,
+	mkdirat,
+	mknodat,
+	RENAME,
+	renameat2,
+	symlinkat,
+	unlinkat,
+} from '../../posix/names.ts';
 import {openOrCreate} from '../../posix/open-or-create.ts';
 import {stateFrom, STATX} from '../../posix/statx.ts';
 import {asCaller} from './as-caller.ts';

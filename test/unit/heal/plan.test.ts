@@ -1,5 +1,10 @@
 import test from 'ava';
-import {type ClusterObservation, describeStep, type PlanResult, type Step} from '../../../src/heal/change/plan.ts';
+import {
+	type ClusterObservation,
+	describeStep,
+	type PlanResult,
+	type Step,
+} from '../../../src/heal/change/plan.ts';
 import {planFound, planJoin, planServe} from '../../../src/heal/change/plan-serve.ts';
 import {planRetire} from '../../../src/heal/change/plan-retire.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';

@@ -1,6 +1,10 @@
 /** Descriptors of directories: found, shared, bounded, never closed while pinned. */
 import test from 'ava';
-import {createDirectoryCells, DIRECTORIES_MAX, DirectoryCache} from '../../../src/overlay/caches/directory-cache.ts';
+import {
+	createDirectoryCells,
+	DIRECTORIES_MAX,
+	DirectoryCache,
+} from '../../../src/overlay/caches/directory-cache.ts';
 
 /** A cache, and the descriptors that it has closed. */
 const build = () => {

@@ -6,7 +6,11 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {type BindingParts, Bindings} from '../../../src/overlay/generations/bindings.ts';
-import {BrickConnections, createConnectionCells, isKept} from '../../../src/overlay/locks/brick-connections.ts';
+import {
+	BrickConnections,
+	createConnectionCells,
+	isKept,
+} from '../../../src/overlay/locks/brick-connections.ts';
 import {ClientSockets} from '../../../src/overlay/locks/client-sockets.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';

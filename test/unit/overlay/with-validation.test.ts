@@ -7,7 +7,12 @@ import {
 	type FilesystemOps,
 	type SetAttr,
 } from '../../../src/fuse/filesystem.ts';
-import {answer, Asking, type CommitRequest, type ValidationMessage} from '../../../src/overlay/validation/asking.ts';
+import {
+	answer,
+	Asking,
+	type CommitRequest,
+	type ValidationMessage,
+} from '../../../src/overlay/validation/asking.ts';
 import {CommitRules, createRulesBuffer} from '../../../src/overlay/validation/commit-rules.ts';
 import {Committing} from '../../../src/overlay/validation/committing.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
