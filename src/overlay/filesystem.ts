@@ -69,7 +69,8 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, freshness, onControl} = options;
 	const {inodes, handles, root, board, told, versions} = tables;
 	const parts = partsOf(options);
-	const {ctx, guard, inoOf} = parts;
+	const {ctx, inoOf} = parts;
+	const {guard} = ctx;
 	const stages: readonly Stage[] = [
 		// Users can't take the last handles and locks from root.
 		next => withHandleLimits(next, handles),
@@ -80,7 +81,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// GlusterFS knows no flags of renameat2(2).
 		next => withRenameFlags(next, root),
 		// Validators check a file's new content before it goes further.
-		next => withValidationIfWanted(next, options, parts),
+		next => withValidationIfWanted(next, options, ctx),
 		// A file's version is an extended attribute that the backing does not have.
 		next => withVersions(next, tables.inoOf, versions),
 		// Without a quorum, reads come from this node's copy.
@@ -89,7 +90,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withChanges(next, listenersOf(options, parts)),
 	];
 	// At the bottom, each mutation passes the gate (guard.ts) and becomes the same system call in the private mount (passthrough/).
-	return stages.reduceRight((next, stage) => stage(next), passthrough(options, parts));
+	return stages.reduceRight((next, stage) => stage(next), passthrough(options, ctx));
 };
 
 const withHandleLimits = (ops: FilesystemOps, handles: Tables['handles']): FilesystemOps => {
@@ -120,7 +121,7 @@ export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isF
 const withValidationIfWanted = (
 	ops: FilesystemOps,
 	{onValidation, dropAttributes, tables}: FilesystemOptions,
-	{guard, nodes, bindings}: ThreadParts,
+	{guard, nodes, bindings}: Context,
 ): FilesystemOps => {
 	if (onValidation === undefined) return ops;
 	const {staging, rules, writers, inodes} = tables;
@@ -130,10 +131,7 @@ const withValidationIfWanted = (
 	return withValidation(ops, {staging, committing, sources, asking, guard, writers});
 };
 
-const listenersOf = (
-	{tables, freshness}: FilesystemOptions,
-	{ctx, guard, asked, inoOf}: ThreadParts,
-): Listeners => {
+const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}: ThreadParts): Listeners => {
 	const {inodes, kept, ring, writes, changed} = tables;
 	return {
 		freshness,
@@ -145,7 +143,7 @@ const listenersOf = (
 		stateRemoved: () => ctx.removed,
 		isUnhealed: () => {
 			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.
-			const {state, unhealed} = guard.view();
+			const {state, unhealed} = ctx.guard.view();
 			return unhealed || state !== 'open';
 		},
 		// Only this node changes a local directory.
@@ -157,7 +155,8 @@ const listenersOf = (
 const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
 const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
 
-const passthrough = ({tables, freshness}: FilesystemOptions, {ctx, guard}: ThreadParts): FilesystemOps => {
+const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): FilesystemOps => {
+	const {guard} = ctx;
 	const {inodes, handles, directories} = tables;
 
 	/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage. */
@@ -204,11 +203,8 @@ const passthrough = ({tables, freshness}: FilesystemOptions, {ctx, guard}: Threa
 /** The objects that the stages of one thread share. */
 interface ThreadParts {
 	readonly ctx: Context;
-	readonly guard: Guard;
-	readonly nodes: Nodes;
-	readonly bindings: Bindings;
 	readonly asked: AskedNames;
-	/** A node's inode number in the backing. */
+	/** As `ctx.inoOf`, and for the root that of the generation in use. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
@@ -250,5 +246,5 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 	const parts = {nodes, bindings, connections, guard, freshness, memoryOpens, times};
 	const ctx = new Context({...options.tables, ...parts});
 	const inoOf = (nodeid: number): bigint => (nodeid === ROOT_NODE ? root.ino : options.tables.inoOf(nodeid));
-	return {ctx, guard, nodes, bindings, asked, inoOf};
+	return {ctx, asked, inoOf};
 };
