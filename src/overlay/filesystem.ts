@@ -93,7 +93,11 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	return stages.reduceRight((next, stage) => stage(next), passthrough(options, ctx));
 };
 
-const withHandleLimits = (ops: FilesystemOps, handles: Tables['handles']): FilesystemOps => {
+/** Refuses users other than root a further handle (ENFILE) or POSIX lock (ENOLCK) when the table is nearly full. */
+export const withHandleLimits = (
+	ops: FilesystemOps,
+	handles: Pick<Tables['handles'], 'isFullForUsers' | 'isFullForLocks'>,
+): FilesystemOps => {
 	const isFull = ({uid}: Caller): boolean => uid !== 0 && handles.isFullForUsers;
 	return {
 		...ops,

@@ -1,0 +1,26 @@
+/** Users can't take the last handles and locks from root. */
+import test from 'ava';
+import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
+import {withHandleLimits} from '../../../src/overlay/filesystem.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
+import {F} from '../../../src/posix/locks.ts';
+
+const PASSED = -ERRNO.EIO;
+
+/** @returns the answers to an open, a POSIX lock and an unlock */
+const answers = (uid: number, isFull: boolean): readonly unknown[] => {
+	const below: Pick<FilesystemOps, 'open' | 'setlk'> = {open: () => PASSED, setlk: () => PASSED};
+	const ops = withHandleLimits(below as FilesystemOps, {isFullForUsers: isFull, isFullForLocks: isFull});
+	const caller = {uid, gid: 0, pid: 1} as Caller;
+	const lock = (type: number) =>
+		ops.setlk(caller, 2, {type, flock: false} as Parameters<FilesystemOps['setlk']>[2]);
+	return [ops.open(caller, 2, 0, false), lock(F.WRLCK), lock(F.UNLCK)];
+};
+
+test('with a full table a user can only unlock', t => {
+	t.deepEqual(answers(1000, true), [-ERRNO.ENFILE, -ERRNO.ENOLCK, PASSED]);
+});
+
+test('root is not refused, nor is a user while there is room', t => {
+	for (const all of [answers(0, true), answers(1000, false)]) t.deepEqual(all, [PASSED, PASSED, PASSED]);
+});
