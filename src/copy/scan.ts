@@ -305,46 +305,63 @@ export class Scan {
 	#name(directory: number, name: string, nodes: Map<bigint, CopyNode>): bigint | undefined {
 		if (!this.#o.live()) throw new ScanEnd('stopped', 'another generation is followed');
 		const cname = cstring(Buffer.from(name, 'latin1'));
-		const result = this.#stat(directory, cname, AT.SYMLINK_NOFOLLOW);
-		if (result < 0) {
-			this.#failed(name, result);
-			return isGone(result) ? undefined : this.#asBefore(directory, name, nodes);
+		for (let reading = 1; reading <= READINGS; reading++) {
+			const flags = AT.SYMLINK_NOFOLLOW | (reading === 1 ? 0 : AT.STATX_FORCE_SYNC);
+			const result = this.#stat(directory, cname, flags);
+			if (isGone(result)) return undefined;
+			const taken = result < 0 ? result : this.#take(directory, cname, nodes);
+			if (typeof taken === 'bigint') return taken;
+			// The file is gone, but the name may belong to another one by now: rename(2) replaces a file without a gap.
+			if (isGone(taken)) continue;
+			this.#failed(name, taken);
+			return this.#asBefore(directory, name, nodes);
 		}
+		this.unreadable++;
+		return this.#asBefore(directory, name, nodes);
+	}
+
+	/**
+	 * Takes the file whose attributes are in `#statx` into the tree.
+	 * @returns its inode number, or the negative error number; -ESTALE when another file has the name by now
+	 */
+	#take(directory: number, name: CString, nodes: Map<bigint, CopyNode>): bigint | number {
 		const statxNow = keepAttributes(this.#statx);
 		const ino = inoOf(statxNow);
 		const type = typeOf(statxNow);
 		const known = this.#known(ino);
 		const same = known !== undefined && sameStamp(known.statx, statxNow);
-		if (this.hasFound(ino)) return ino;
 		if (type === TYPE.directory) {
-			if (this.#found === undefined && known?.children !== undefined) {
-				nodes.set(ino, {
-					...known,
-					statx: statxNow,
-					xattrs: same ? known.xattrs : readUserXattrs(directory, cname),
-				});
-				return ino;
-			}
-			const listed = this.#listed(directory, cname, nodes);
-			if (typeof listed === 'bigint') return listed;
-			this.#failed(name, listed);
-			return isGone(listed) ? undefined : this.#asBefore(directory, name, nodes);
+			if (this.hasFound(ino)) return ino;
+			if (this.#found !== undefined || known?.children === undefined)
+				return this.#listed(directory, name, nodes);
+			nodes.set(ino, {
+				...known,
+				statx: statxNow,
+				xattrs: same ? known.xattrs : readUserXattrs(directory, name),
+			});
+			return ino;
 		}
-		if (same) {
+		// The look may have met the file under a temporary name, before it was written. Then it is read again.
+		const found = this.#asFound(ino);
+		if (found !== undefined && sameStamp(found.statx, statxNow)) return ino;
+		if (found === undefined && same) {
 			this.#count(known.content?.length ?? 0);
 			this.#keep(ino, nodes);
 			return ino;
 		}
 		this.changes++;
-		const read =
-			type === TYPE.regular ? this.#file(directory, cname) : this.#other(directory, cname, statxNow);
-		if (typeof read === 'number') {
-			this.#failed(name, read);
-			return isGone(read) ? undefined : this.#asBefore(directory, name, nodes);
-		}
-		if (inoOf(read.statx) !== ino) return undefined;
+		const read = type === TYPE.regular ? this.#file(directory, name) : this.#other(directory, name, statxNow);
+		if (typeof read === 'number') return read;
+		if (inoOf(read.statx) !== ino) return -ERRNO.ESTALE;
 		nodes.set(ino, read);
 		return ino;
+	}
+
+	/** @returns the file as the look at the whole tree has found it under another name; undefined when it has not */
+	#asFound(ino: bigint): CopyNode | undefined {
+		if (!this.hasFound(ino)) return undefined;
+		const {nodes, spilled} = this.#found!;
+		return nodeIn({root: NO_FILE, base: spilled ?? this.#before?.base, nodes}, ino);
 	}
 
 	/** Opens a directory and looks at everything in it. @returns as `#directory` */

@@ -51,14 +51,33 @@ export const copyOperations = (
 	const {handles, held, bindings, root} = ctx;
 	const names = new GivenNames(handles);
 
-	/** Runs `use` with the copy's record of the node; -ESTALE when the copy lacks the file, -EIO when there is no copy, or the disk has damaged it. */
+	const find = (index: CopyIndex, nodeid: number): RecordOffset | undefined =>
+		nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
+
+	/**
+	 * Whether the copy has the file under the name that the kernel was last told. If not, the copy may have it as a temporary file that was
+	 * still being written, and a reader must not take that for the file under its final name.
+	 */
+	const hasName = (index: CopyIndex, nodeid: number, place: RecordOffset): boolean => {
+		const dentry = ctx.inodes.placeOf(nodeid);
+		if (dentry === undefined) return true;
+		const directory = find(index, dentry.parent);
+		return directory !== undefined && index.lookup(directory, dentry.name) === place;
+	};
+
+	/**
+	 * Runs `use` with the copy's record of the node.
+	 * @returns -ESTALE when the copy lacks the file, upon which the kernel looks a path up again; -EIO when there is no copy, or the disk has
+	 * damaged it
+	 */
 	const withNode = <T>(nodeid: number, use: (index: CopyIndex, place: RecordOffset) => T): T | number => {
 		const index = view.open(copyOf(root.generation));
 		if (index === undefined) return -EIO;
 		try {
-			const place = nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
+			const place = find(index, nodeid);
 			if (place === undefined) return -ESTALE;
 			index.attributes(place, ctx.statx);
+			if (typeNow() === S_IFREG && !hasName(index, nodeid, place)) return -ESTALE;
 			return use(index, place);
 		} catch (error) {
 			if (error instanceof DamagedFile) return -EIO;
