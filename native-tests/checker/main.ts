@@ -1,6 +1,7 @@
 /** `npm run test:history -- [options]`: the history checker for as long as one likes; writes its result to docs/RELIABILITY.md. */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
+import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {withGenerated} from '../support/generated-part.ts';
@@ -19,6 +20,7 @@ const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--fault 
   --fault NAME  only this fault, or these:${NAMES}
   --no-report   leave docs/RELIABILITY.md as it is
   --evidence D  when something is wrong, write logs, journals and the bricks' attributes to this directory
+                (default: hekafs-history-SEED in the temporary directory)
 `;
 const DOCUMENT = join(repositoryPath, 'docs', 'RELIABILITY.md');
 const BEGIN = '<!-- begin: written by npm run test:history -->';
@@ -57,15 +59,17 @@ const main = async (): Promise<number> => {
 	const seed = Number(values.seed ?? randomInt(1, 1_000_000));
 	const minutes = Number(values.minutes);
 	say(`seed ${seed}, ${minutes} minutes`);
-	const {evidence} = values;
+	// A fault may not come again, even with the same seed.
+	const evidence = values.evidence ?? join(tmpdir(), `hekafs-history-${seed}`);
 	const checked = await check({
 		seed,
 		durationMs: minutes * 60_000,
 		faults: values.fault,
 		onEvent: say,
-		...(evidence !== undefined && {evidence}),
+		evidence,
 	});
 	for (const sentence of checked.wrong) say(sentence);
+	if (checked.wrong.length > 0) say(`logs, ledgers and the bricks' attributes are in ${evidence}`);
 	const summary = summaryOf(checked);
 	say(summary);
 	if (values['no-report'] !== true) {

@@ -29,7 +29,7 @@ const wrongReads = (histories: Histories): string[] =>
 			const before = newest.get(key) ?? 0;
 			const written = results.get(key)?.get(number);
 			if (isRead) {
-				const what = `${node} read ${number} from the register of ${key}`;
+				const what = `${node} read ${number} from the register of ${key}${action === 'copy' ? ' while writes were refused' : ''}`;
 				if (written === undefined) wrong.push(`${what}, which was never written`);
 				else if (written === 'refused') wrong.push(`${what}, which was refused`);
 				// What nobody was told of may be done at any later time.
