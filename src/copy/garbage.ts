@@ -5,9 +5,9 @@ import {trimMalloc} from '../posix/process-memory.ts';
 
 /**
  * V8 waits until a thread has 64 MiB more in buffers. With 20,000 files the follower leaves some 3 MiB behind for each change, and the daemon
- * grew by 50 MiB within twenty changes.
+ * grew by 50 MiB within twenty changes. So the limit is below what one such change leaves.
  */
-const BUFFERS_MAX_BYTES = 6 << 20;
+const BUFFERS_MAX_BYTES = 2 << 20;
 
 let collect: (() => void) | undefined;
 /** The least size of this thread's buffers since the last collection. */
