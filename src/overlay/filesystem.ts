@@ -128,11 +128,11 @@ const withValidationIfWanted = (
 	{guard, nodes, bindings}: Context,
 ): FilesystemOps => {
 	if (onValidation === undefined) return ops;
-	const {staging, rules, writers, inodes} = tables;
+	const {staging, rules, handles, inodes} = tables;
 	const asking = new Asking(onValidation, dropAttributes);
 	const sources = new Sources({guard, nodes, bindings});
-	const committing = new Committing({ops, staging, rules, sources, asking, inodes, writers, guard});
-	return withValidation(ops, {staging, committing, sources, asking, guard, writers});
+	const committing = new Committing({ops, staging, rules, sources, asking, inodes, handles, guard});
+	return withValidation(ops, {staging, committing, sources, asking, guard, handles});
 };
 
 const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}: ThreadParts): Listeners => {

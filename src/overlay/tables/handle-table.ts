@@ -58,6 +58,16 @@ export class HandleTable {
 		return Atomics.load(this.#cells, USED);
 	}
 
+	/** @returns the node's handles that were opened for writing */
+	writersOf(nodeid: number): number[] {
+		return this.#lock.run(() =>
+			openHandlesOf(this.#cells, this.#buckets, nodeid, 'file')
+				.map(at => readHandle(this.#cells, at))
+				.filter(({flags}) => (flags & O.ACCMODE) !== O.RDONLY)
+				.map(({fh}) => fh),
+		);
+	}
+
 	/** Whether the rest is kept for root: other users could open files until nobody can. */
 	get isFullForUsers(): boolean {
 		return this.used >= this.#capacity - Math.min(ROOT_HANDLES, this.#capacity >> 2);
@@ -312,29 +322,5 @@ export class HandleTable {
 		cells[FREE_HEAD] = slot;
 		Atomics.sub(cells, USED, 1);
 		return cells[at + DESCRIPTOR]!;
-	}
-}
-
-// The open handles that may write to a file, from the shared table of handles.
-
-export class HandleWriters {
-	readonly #cells: Int32Array;
-	readonly #lock: SharedLock;
-	readonly #buckets: number;
-
-	constructor(buffers: HandleBuffers) {
-		this.#cells = new Int32Array(buffers.handles);
-		this.#lock = new SharedLock(this.#cells, LOCK);
-		this.#buckets = ((this.#cells.length - BUCKETS) / WORDS) * WORDS;
-	}
-
-	/** @returns the node's handles that were opened for writing */
-	of(nodeid: number): number[] {
-		return this.#lock.run(() =>
-			openHandlesOf(this.#cells, this.#buckets, nodeid, 'file')
-				.map(at => readHandle(this.#cells, at))
-				.filter(({flags}) => (flags & O.ACCMODE) !== O.RDONLY)
-				.map(({fh}) => fh),
-		);
 	}
 }

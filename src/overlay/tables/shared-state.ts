@@ -8,7 +8,7 @@ import {createDirectoryCells, DirectoryCache} from '../caches/directory-cache.ts
 import {createFreshnessCells} from '../caches/freshness.ts';
 import {createEchoCells} from '../with-echo.ts';
 import {createHandleCells} from './handle-layout.ts';
-import {HandleTable, HandleWriters} from './handle-table.ts';
+import {HandleTable} from './handle-table.ts';
 import {HeldLocks} from '../locks/held-locks.ts';
 import {createInodeCells, inodeNumbers} from './inode-layout.ts';
 import {InodeTable} from './inode-table.ts';
@@ -117,7 +117,6 @@ export interface Tables {
 	readonly asked: SharedArrayBuffer;
 	readonly rules: CommitRules;
 	readonly staging: StagingTable;
-	readonly writers: HandleWriters;
 }
 
 /** The calling thread's view of the shared memory. */
@@ -147,6 +146,5 @@ export const openTables = (state: SharedState): Tables => {
 		asked: state.asked,
 		rules: new CommitRules(state.rules),
 		staging: new StagingTable(state.staging),
-		writers: new HandleWriters(state),
 	};
 };

@@ -7,7 +7,7 @@ import {STATX} from '../../posix/statx.ts';
 import {type Asking} from './asking.ts';
 import {type CommitRules} from './commit-rules.ts';
 import {type Guard, isLost} from '../guard.ts';
-import {type HandleWriters} from '../tables/handle-table.ts';
+import {type HandleTable} from '../tables/handle-table.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type InodeTable, pathOf, type Where} from '../tables/inode-table.ts';
 import {type Sources} from './sources.ts';
@@ -21,7 +21,7 @@ export interface CommittingParts {
 	readonly sources: Sources;
 	readonly asking: Asking;
 	readonly inodes: InodeTable;
-	readonly writers: HandleWriters;
+	readonly handles: Pick<HandleTable, 'writersOf'>;
 	readonly guard: Pick<Guard, 'isCompleting'>;
 }
 
@@ -144,8 +144,8 @@ export class Committing {
 	 * @returns as `#removeEmpty`
 	 */
 	#discard(caller: Caller, nodeid: number, fh: number): Dentry | undefined {
-		const {staging, writers} = this.#p;
-		const others = writers.of(nodeid).flatMap(each => (each === fh ? [] : (staging.of(each) ?? [])));
+		const {staging, handles} = this.#p;
+		const others = handles.writersOf(nodeid).flatMap(each => (each === fh ? [] : (staging.of(each) ?? [])));
 		for (const other of others) other.inherit();
 		return others.length > 0 ? undefined : this.#removeEmpty(caller, nodeid);
 	}

@@ -12,7 +12,7 @@ import {STATX} from '../../posix/statx.ts';
 import {type Asking} from './asking.ts';
 import {type Committing} from './committing.ts';
 import {type Guard, repeatable} from '../guard.ts';
-import {type HandleWriters} from '../tables/handle-table.ts';
+import {type HandleTable} from '../tables/handle-table.ts';
 import {S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {opensForWriting} from '../mutating.ts';
@@ -30,14 +30,14 @@ const MOVE_CHECKED_MS = 4000;
 
 const validatedNames = (
 	ops: FilesystemOps,
-	{committing, sources, asking, guard, writers, staging}: ValidationParts,
+	{committing, sources, asking, guard, handles, staging}: ValidationParts,
 ): Pick<FilesystemOps, 'rename' | 'link' | 'mknod'> => {
 	/** Whether any paths are validated, and the gate will not refuse the request anyway. */
 	const looks = (): boolean => committing.any && !guard.memoryOnly && !guard.refusing;
 
 	/** Stages the writes through handles that were opened before the file had this name. */
 	const armWriters = (nodeid: number): void => {
-		for (const fh of writers.of(nodeid)) if (staging.of(fh) === undefined) staging.arm(fh, false);
+		for (const fh of handles.writersOf(nodeid)) if (staging.of(fh) === undefined) staging.arm(fh, false);
 	};
 
 	/**
@@ -121,7 +121,7 @@ export interface ValidationParts {
 	readonly sources: Sources;
 	readonly asking: Asking;
 	readonly guard: Guard;
-	readonly writers: HandleWriters;
+	readonly handles: Pick<HandleTable, 'writersOf'>;
 }
 
 /** FALLOC_FL_KEEP_SIZE: room alone, which nothing here needs. */
@@ -252,7 +252,7 @@ const ending = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemO
 };
 
 const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
-	const {staging, committing, sources, asking, guard, writers} = parts;
+	const {staging, committing, sources, asking, guard, handles} = parts;
 
 	/** The size as the writer sees it, for him alone: nobody may keep it. */
 	const asWritten = (fh: number, answer: ReturnType<FilesystemOps['getattr']>): typeof answer => {
@@ -275,7 +275,7 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 		answer: T | number,
 	): T | number => {
 		if (typeof answer === 'number' || !staging.any) return answer;
-		const isStaged = writers.of(nodeid).some(fh => staging.of(fh)?.dirty === true);
+		const isStaged = handles.writersOf(nodeid).some(fh => staging.of(fh)?.dirty === true);
 		return isStaged ? {...answer, attrTimeoutMs: 0} : answer;
 	};
 
@@ -296,7 +296,7 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 	/** Times and modes go to the file at once; those that follow a write are to be given again after it. */
 	const note = (nodeid: number, change: SetAttr): void => {
 		if (!staging.any) return;
-		for (const fh of writers.of(nodeid))
+		for (const fh of handles.writersOf(nodeid))
 			staging.locked(fh, () => {
 				const staged = staging.of(fh);
 				if (staged?.dirty !== true) return;

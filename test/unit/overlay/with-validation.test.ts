@@ -17,7 +17,7 @@ import {CommitRules, createRulesBuffer} from '../../../src/overlay/validation/co
 import {Committing} from '../../../src/overlay/validation/committing.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
-import {HandleTable, HandleWriters} from '../../../src/overlay/tables/handle-table.ts';
+import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
@@ -80,7 +80,7 @@ class OneName {
 		const rules = new CommitRules(createRulesBuffer());
 		rules.publish(['*.json']);
 		const staging = new StagingTable(this.stagingCells);
-		const writers = new HandleWriters(handles);
+		const table = new HandleTable(handles);
 		const asking = new Asking(
 			message => this.#answer(message),
 			() => undefined,
@@ -97,8 +97,8 @@ class OneName {
 			isRepeated: () => this.isRepeated,
 			mutate: (run: () => unknown) => run(),
 		} as unknown as Guard;
-		const committing = new Committing({ops, staging, rules, sources, asking, inodes, writers, guard});
-		this.ops = withValidation(ops, {staging, committing, sources, asking, guard, writers});
+		const committing = new Committing({ops, staging, rules, sources, asking, inodes, handles: table, guard});
+		this.ops = withValidation(ops, {staging, committing, sources, asking, guard, handles: table});
 	}
 
 	get text(): string | undefined {
