@@ -308,7 +308,8 @@ export class Scan {
 		for (let reading = 1; reading <= READINGS; reading++) {
 			const flags = AT.SYMLINK_NOFOLLOW | (reading === 1 ? 0 : AT.STATX_FORCE_SYNC);
 			const result = this.#stat(directory, cname, flags);
-			if (isGone(result)) return undefined;
+			// ESTALE that stays means that the directory is gone.
+			if (result === -ERRNO.ENOENT || (isGone(result) && reading === READINGS)) return undefined;
 			const taken = result < 0 ? result : this.#take(directory, cname, nodes);
 			if (typeof taken === 'bigint') return taken;
 			// The file is gone, but the name may belong to another one by now: rename(2) replaces a file without a gap.
@@ -350,6 +351,7 @@ export class Scan {
 			return ino;
 		}
 		this.changes++;
+		this.#bytes -= found?.content?.length ?? 0;
 		const read = type === TYPE.regular ? this.#file(directory, name) : this.#other(directory, name, statxNow);
 		if (typeof read === 'number') return read;
 		if (inoOf(read.statx) !== ino) return -ERRNO.ESTALE;

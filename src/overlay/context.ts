@@ -212,6 +212,11 @@ export class Context {
 		return nodeid !== 0 && this.#toldNames.isDoubted(nodeid, nowMs, asker);
 	}
 
+	/** When the kernel last got a name of the file, as Date.now(). */
+	toldAtMs(nodeid: number): number {
+		return Date.now() - this.#toldNames.ageMs(nodeid);
+	}
+
 	/** Node of the file whose attributes are in `statx`; 0: the kernel doesn't know the file. */
 	knownNode(): number {
 		return this.inodes.find(readIdentity(this.statx, this.#identity));

@@ -18,6 +18,9 @@ const stampMs = (statx: Buffer, sec: number, nsec: number): number =>
 	statx.readUInt32LE(sec) * 1000 +
 	statx.readUInt32LE(nsec) / NS_PER_MS;
 
+/** When content, attributes or a name of the file last changed, as Date.now(). */
+export const ctimeMs = (statx: Buffer): number => stampMs(statx, STATX.ctimeSec, STATX.ctimeNsec);
+
 /** Whether the mtime was stamped by a node whose clock is ahead of `nowMs` (as Date.now()). One that is further ahead was set by a user. */
 export const isFromAhead = (statx: Buffer, nowMs: number): boolean => {
 	const aheadMs = stampMs(statx, STATX.mtimeSec, STATX.mtimeNsec) - nowMs;
@@ -27,8 +30,7 @@ export const isFromAhead = (statx: Buffer, nowMs: number): boolean => {
 
 /** Whether neither content nor attributes have changed for SETTLED_MS. @param nowMs as Date.now() */
 export const isSettled = (statx: Buffer, nowMs: number): boolean =>
-	Math.max(stampMs(statx, STATX.mtimeSec, STATX.mtimeNsec), stampMs(statx, STATX.ctimeSec, STATX.ctimeNsec)) <
-	nowMs - SETTLED_MS;
+	Math.max(stampMs(statx, STATX.mtimeSec, STATX.mtimeNsec), ctimeMs(statx)) < nowMs - SETTLED_MS;
 
 const WORDS_OF_STAMP = [
 	STATX.mtimeSec,

@@ -36,6 +36,11 @@ export class ToldNames {
 		cells[at + TOLD_AT] = nowMs;
 	}
 
+	/** How long ago the kernel last got a name of the file, in ms. */
+	ageMs(nodeid: number): number {
+		return msSince(this.#cells[nodeid * WORDS + TOLD_AT]!);
+	}
+
 	/** Whether that thread looks a name of the file up although the kernel had a valid dentry. */
 	isDoubted(nodeid: number, nowMs: number, thread: number): boolean {
 		const at = nodeid * WORDS;

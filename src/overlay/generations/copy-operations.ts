@@ -6,6 +6,7 @@ import {ERRNO} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
 import {STATX} from '../../posix/statx.ts';
+import {ctimeMs} from '../caches/kept-pages.ts';
 import {type Context} from '../context.ts';
 import {type CopyView} from './copy-view.ts';
 import {COPY_SERVES, copyGeneration, copyOf, type CurrentRoot} from './current-root.ts';
@@ -55,14 +56,14 @@ export const copyOperations = (
 		nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
 
 	/**
-	 * Whether the copy has the file under the name that the kernel was last told. If not, the copy may have it as a temporary file that was
-	 * still being written, and a reader must not take that for the file under its final name.
+	 * Whether the copy has the file in `ctx.statx` as it was before it got the name under which the kernel knows it. It may have been a
+	 * temporary file then, still being written. A record that has changed since the kernel got the name shows a later rename.
 	 */
-	const hasName = (index: CopyIndex, nodeid: number, place: RecordOffset): boolean => {
+	const isBeforeItsName = (index: CopyIndex, nodeid: number, place: RecordOffset): boolean => {
 		const dentry = ctx.inodes.placeOf(nodeid);
-		if (dentry === undefined) return true;
+		if (dentry === undefined || ctimeMs(ctx.statx) > ctx.toldAtMs(nodeid)) return false;
 		const directory = find(index, dentry.parent);
-		return directory !== undefined && index.lookup(directory, dentry.name) === place;
+		return directory === undefined || index.lookup(directory, dentry.name) !== place;
 	};
 
 	/**
@@ -77,7 +78,7 @@ export const copyOperations = (
 			const place = find(index, nodeid);
 			if (place === undefined) return -ESTALE;
 			index.attributes(place, ctx.statx);
-			if (typeNow() === S_IFREG && !hasName(index, nodeid, place)) return -ESTALE;
+			if (typeNow() === S_IFREG && isBeforeItsName(index, nodeid, place)) return -ESTALE;
 			return use(index, place);
 		} catch (error) {
 			if (error instanceof DamagedFile) return -EIO;

@@ -17,6 +17,8 @@ import {ERRNO} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 import {copyNode, directoryNode, scratchIndex} from '../../support/copy-trees.ts';
 
+const LIMIT_BYTES = 1000;
+
 /** @param onName called before the scan looks at each name */
 const setUp = (t: ExecutionContext, onName: () => void = () => undefined) => {
 	const root = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
@@ -24,7 +26,7 @@ const setUp = (t: ExecutionContext, onName: () => void = () => undefined) => {
 	const pack: string[] = [];
 	const scan = new Scan({
 		root: {path: root},
-		limitBytes: 1 << 20,
+		limitBytes: LIMIT_BYTES,
 		append: bytes => pack.push(bytes.toString()) - 1,
 		live() {
 			onName();
@@ -54,6 +56,16 @@ test('a look reads a file again that it has met empty under its temporary name',
 	listing.closeSync();
 	fs.writeFileSync(join(root, final), 'old');
 	t.is(contentOf(scan.all(undefined), final), 'new');
+});
+
+test('a file that is read again under a second name counts once towards the limit', t => {
+	let names = 0;
+	const {root, scan} = setUp(t, () => {
+		if (++names === 2) fs.appendFileSync(join(root, 'a'), 'x');
+	});
+	fs.writeFileSync(join(root, 'a'), 'x'.repeat(LIMIT_BYTES - 1));
+	fs.linkSync(join(root, 'a'), join(root, 'b'));
+	t.is(new Reachable(scan.all(undefined)).contentBytes, LIMIT_BYTES);
 });
 
 /** Calls `onAsked` when the scan asks for that file, which it does between stat(2) and open(2). */
@@ -108,6 +120,8 @@ test('a reader who has found a file under its final name does not get it as the 
 	t.teardown(() => index.close());
 	const view = new CopyView(undefined);
 	view.open = () => index;
+	// The files of this copy have a ctime of 0.
+	let toldAtMs = 1;
 	// The cast: these operations use no other part of the overlay.
 	const ctx = {
 		root: {generation: copyGeneration(1)},
@@ -115,6 +129,7 @@ test('a reader who has found a file under its final name does not get it as the 
 		handles: {open: () => 5},
 		kept: {forget: () => undefined},
 		attrReply: () => 0,
+		toldAtMs: () => toldAtMs,
 		statx: Buffer.alloc(STATX_SIZE),
 	} as unknown as Context;
 	const copy = copyOperations(ctx, view, BigInt);
@@ -126,4 +141,6 @@ test('a reader who has found a file under its final name does not get it as the 
 	];
 	t.deepEqual(answers(NEW), [-ERRNO.ESTALE, -ERRNO.ESTALE, -ERRNO.ESTALE]);
 	t.deepEqual(answers(OLD), [0, {fh: 5, openFlags: 0}, 0]);
+	toldAtMs = -1;
+	t.deepEqual(answers(NEW), answers(OLD), 'a file that was renamed after the kernel got its name is read');
 });
