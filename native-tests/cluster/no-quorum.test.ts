@@ -98,11 +98,12 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(`cd ${ROOT}; mkdir d; echo x >d/f; ln -s d/f link; ln d/f hard; echo one >secret; chmod 600 secret
+		await h1.shell(`cd ${ROOT}; mkdir d; echo x >d/f; ln -s d/f link; ln d/f hard; echo one >secret; chmod 600 secret; echo line >log
 		setfattr -n user.k -v v d/f; chown 5:6 d/f; chmod 640 d/f; python3 -c "import os; os.utime('d/f',ns=(1234567890123456789,)*2)"
-		(exec 6<secret; touch /run/holding; until test -e /run/lost; do sleep 0.1; done; cat <&6 >/run/held;
+		(exec 6<secret 7<log; touch /run/holding; until test -e /run/lost; do sleep 0.1; done; cat <&7 >/run/rotated 2>&1; cat <&6 >/run/held;
 		until test -e /run/back; do sleep 0.1; done; stat -L -c %i /proc/self/fd/6 >>/run/held) >/dev/null 2>&1 &
 		until test -e /run/holding; do sleep 0.1; done; echo two >secret`);
+		await h2.shell(`cd ${ROOT}; mv log log.1`);
 		const ino = (await h1.shell(`stat -c %i ${ROOT}/secret`)).trim();
 		const copyOf = async () => (await statusOf(h1)).copy;
 		const wroteAt = Date.now();
@@ -147,6 +148,7 @@ nativeTest(
 		t.regex((await h1.exec(['cat', `${SENTINELS}/reason`])).stdout, /^reading-copy\t/m);
 		await endMount(t, h1, copyOf);
 		await h1.shell('touch /run/lost; until test -s /run/held; do sleep 0.1; done');
+		t.is(await h1.readFile('/run/rotated'), 'line\n', 'an open file that another node has renamed');
 		const before = performance.now();
 		await cluster.start(h2);
 		await untilSentinel(h1, 'writable', true);
