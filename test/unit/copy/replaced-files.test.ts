@@ -122,7 +122,6 @@ test('a reader who has found a file under its final name does not get it as the 
 	view.open = () => index;
 	// The files of this copy have a ctime of 0.
 	let toldAtMs = 1;
-	// The cast: these operations use no other part of the overlay.
 	const ctx = {
 		root: {generation: copyGeneration(1)},
 		inodes: {placeOf: () => ({parent: ROOT_NODE, name: Buffer.from('conf')})},
@@ -131,7 +130,7 @@ test('a reader who has found a file under its final name does not get it as the 
 		attrReply: () => 0,
 		toldAtMs: () => toldAtMs,
 		statx: Buffer.alloc(STATX_SIZE),
-	} as unknown as Context;
+	} as unknown as Context; // These operations use no other part of the overlay.
 	const copy = copyOperations(ctx, view, BigInt);
 	const caller = {} as Caller;
 	const answers = (nodeid: number): unknown[] => [
