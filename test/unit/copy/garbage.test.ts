@@ -5,7 +5,7 @@ import {freeBuffers} from '../../../src/copy/garbage.ts';
 
 test('buffers of some MiB are collected once nobody uses them', async t => {
 	freeBuffers();
-	const used = new WeakRef(new ArrayBuffer(8 << 20));
+	const used = new WeakRef(new ArrayBuffer(3 << 20));
 	// A WeakRef keeps its target until the end of this turn.
 	await turn();
 	freeBuffers();
