@@ -3,6 +3,7 @@
  * them.
  */
 import {type Backing} from '../backing/backing.ts';
+import {type CopiesSeen} from '../copy/kept-copies.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
@@ -120,18 +121,6 @@ export interface Heals {
 	readonly splitBrain: number;
 	/** Bricks that could not be asked. */
 	readonly unreachable: number;
-}
-
-/** The state of this node's verified copy. */
-export interface CopiesSeen {
-	/** Whether the copy on the disk was verified since the start. Before that there is none, and there may be one soon. */
-	readonly isChecked: boolean;
-	/** Undefined: there is none of this filesystem. */
-	readonly copy: {readonly checkedMs: number} | undefined;
-	/** Why the copy is not renewed. */
-	readonly problem: string | undefined;
-	/** Whether the copy has all changes that users of this node have made. */
-	readonly complete: boolean;
 }
 
 /** The part of the overlay that the loop controls. */

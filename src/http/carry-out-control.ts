@@ -6,7 +6,7 @@ import {describeCorrection} from '../heal/correct.ts';
 import {type Decision} from '../heal/decide.ts';
 import {initialTree} from '../heal/initial-tree.ts';
 import {initialise} from '../heal/initialise.ts';
-import {type Journal} from '../heal/journal-service.ts';
+import {type Journal} from '../journal/journal.ts';
 import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {startServing} from '../heal/serving.ts';

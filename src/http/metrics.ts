@@ -3,7 +3,7 @@ import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
 import {BOUNDS_MS, RESULTS, type Tallied} from '../fuse/tally.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {type Decision} from '../heal/decide.ts';
-import {type JournalFigures} from '../heal/journal-service.ts';
+import {type JournalFigures} from '../journal/journal.ts';
 import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 

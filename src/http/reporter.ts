@@ -2,7 +2,7 @@
 import os from 'node:os';
 import {isDeepStrictEqual} from 'node:util';
 import {type Decision} from '../heal/decide.ts';
-import {type Journal} from '../heal/journal-service.ts';
+import {type Journal} from '../journal/journal.ts';
 import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {type Generation} from '../membership/ids.ts';

@@ -1,7 +1,35 @@
-/** How the journal reaches the files that it keeps in the filesystem itself. */
+/** What the journal needs of the rest of hekafsd: the node, the overlay, and the files that it keeps in the filesystem itself. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Directory} from '../backing/backing.ts';
+import {type Backing, type Directory} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
+import {type Gate} from '../membership/gate.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type Pace} from '../repeat.ts';
+
+/** Described in src/heal/node.ts. */
+export interface JournalNode {
+	readonly self: NodeUuid;
+	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
+	readonly current: {readonly generation: number; backingOf(user: 'journal'): Backing} | undefined;
+	readonly switching: {readonly isDeferred: boolean};
+	askingPaceOf(everyMs: number): number;
+	paced(pace: Pace): () => Pace;
+}
+
+/** Described in src/overlay/tables/: the ring of records that requests leave, and the table of the files' versions. */
+export interface JournalOverlay {
+	readonly records: {
+		readonly counter: number;
+		readonly dropped: number;
+		readonly asked: number;
+		drain(): readonly Buffer[];
+		release(): void;
+		written(question: number): void;
+		untilPushed(): Promise<void>;
+		untilAsked(question: number): Promise<void>;
+	};
+	readonly versions: {set(ino: bigint, version: string): boolean; clear(): void};
+}
 
 /** The calls that the journal and the history make in a mount. */
 export type JournalFiles = Pick<

@@ -16,7 +16,7 @@ import {pathText} from '../journal/log.ts';
 import {type JournalFiles} from '../journal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {type Journal} from '../heal/journal-service.ts';
+import {type Journal} from '../journal/journal.ts';
 
 /** The most files in one go, since a change of the server set waits for it. */
 const AT_ONCE = 100;

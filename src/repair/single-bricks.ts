@@ -8,7 +8,7 @@ import {type ClientMount, mountGeneration} from '../gluster/client-mount.ts';
 import {listHeals} from '../gluster/self-heal.ts';
 import {clientName, countingVolfile, singleVolfile, type TlsFiles} from '../gluster/volfile.ts';
 import {reachableServers} from '../heal/gluster-ports.ts';
-import {filesOf} from '../heal/journal-service.ts';
+import {filesOf} from '../journal/journal.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {MACHINERY} from '../heal/store.ts';
 import {readJournals} from '../journal/follower.ts';

@@ -1,10 +1,10 @@
-/** The verified copy in the daemon: kept up to date through the mount in use, and served when the loop says so. */
-import {type Node} from './node.ts';
-import {type CopiesSeen} from './ports.ts';
+/** The verified copy as the rest of hekafsd uses it: kept up to date through the mount in use, and served when the loop says so. */
 import {type JournalRecord} from '../journal/format.ts';
+import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
-import {type Overlay} from '../overlay/overlay.ts';
-import {Copies} from '../copy/copies.ts';
+import {type ServerSet} from '../membership/server-set.ts';
+import {type MountedRoot} from '../posix/mount.ts';
+import {Copies} from './copies.ts';
 
 /** Clocks of nodes may be 30 s apart. */
 const RECENT_MS = 60_000;
@@ -13,6 +13,33 @@ const RECENT_MS = 60_000;
  * was half of their work in a cluster at rest.
  */
 const LOOK_EVERY_MS = 10_000;
+
+/** The state of this node's verified copy. */
+export interface CopiesSeen {
+	/** Whether the copy on the disk was verified since the start. Before that there is none, and there may be one soon. */
+	readonly isChecked: boolean;
+	/** Undefined: there is none of this filesystem. */
+	readonly copy: {readonly checkedMs: number} | undefined;
+	/** Why the copy is not renewed. */
+	readonly problem: string | undefined;
+	/** Whether the copy has all changes that users of this node have made. */
+	readonly complete: boolean;
+}
+
+/** Described in src/overlay/overlay.ts. */
+interface CopyOverlay {
+	readonly changed: SharedArrayBuffer;
+	serveCopy(serial: number): boolean;
+	serveMount(): void;
+}
+
+/** Described in src/heal/node.ts. */
+interface CopyNode {
+	readonly state: NodeState | undefined;
+	readonly current:
+		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
+	paceOf(everyMs: number): number;
+}
 
 export interface KeptCopiesOptions {
 	readonly directory: string;
@@ -24,13 +51,13 @@ export interface KeptCopiesOptions {
 
 export class KeptCopies {
 	readonly #copies: Copies;
-	readonly #overlay: Overlay;
-	readonly #node: () => Node;
+	readonly #overlay: CopyOverlay;
+	readonly #node: () => CopyNode;
 	#isChecked = false;
 	#followed = 0;
 	#served = 0;
 
-	constructor(options: KeptCopiesOptions, overlay: Overlay, node: () => Node) {
+	constructor(options: KeptCopiesOptions, overlay: CopyOverlay, node: () => CopyNode) {
 		this.#copies = new Copies({...options, lookEveryMs: LOOK_EVERY_MS, ring: overlay.changed});
 		this.#overlay = overlay;
 		this.#node = node;

@@ -4,17 +4,19 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts';
-import {KeptCopies} from '../../../src/heal/copy-service.ts';
-import {type Node} from '../../../src/heal/node.ts';
+import {KeptCopies} from '../../../src/copy/kept-copies.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
-import {type Overlay} from '../../../src/overlay/overlay.ts';
 
 test('new records are taken over however old they are; missing ones cause a look at the whole tree', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createChangedRing();
 	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail, onChecked: () => undefined};
-	// The casts: of the overlay only its ring is read, and the node is not asked at all.
-	const copies = new KeptCopies(options, {changed} as Overlay, () => ({}) as unknown as Node);
+	const overlay = {changed, serveCopy: () => false, serveMount: () => undefined};
+	const copies = new KeptCopies(options, overlay, () => ({
+		state: undefined,
+		current: undefined,
+		paceOf: ms => ms,
+	}));
 	// The cast: `learn` reads only these fields of a record.
 	const recordOf = (name: string, agoMs: number) =>
 		({errno: 0, timeMs: Date.now() - agoMs, path: Buffer.from(name), to: null}) as unknown as JournalRecord;

@@ -1,20 +1,18 @@
-/** The journal in the daemon: writes this node's records, follows those of the other nodes, keeps versions of files, answers `log`. */
+/** The journal as the rest of hekafsd uses it: writes this node's records, follows those of the other nodes, keeps versions of files, answers `log`. */
 import {type Backing, directoryOf} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
-import {JournalFollower, readJournals} from '../journal/follower.ts';
-import {type SegmentItem, type JournalRecord} from '../journal/format.ts';
-import {Gaps} from '../journal/gaps.ts';
-import {contentOf, historyBelow, HistoryKeeper, historyOf, type KeptVersion} from '../journal/history.ts';
-import {type JournalCounter} from '../journal/journal-counter.ts';
-import {JournalKeeper} from '../journal/keeper.ts';
-import {chosenLines, isChosen, linesOfNode, type LogLine, type LogQuery, mergeLines} from '../journal/log.ts';
-import {type JournalFiles, whenReadable} from '../journal/ports.ts';
-import {formatVector} from '../journal/vector.ts';
-import {FileVersions} from '../journal/versions.ts';
+import {JournalFollower, readJournals} from './follower.ts';
+import {type SegmentItem, type JournalRecord} from './format.ts';
+import {Gaps} from './gaps.ts';
+import {contentOf, historyBelow, HistoryKeeper, historyOf, type KeptVersion} from './history.ts';
+import {type JournalCounter} from './journal-counter.ts';
+import {JournalKeeper} from './keeper.ts';
+import {chosenLines, isChosen, linesOfNode, type LogLine, type LogQuery, mergeLines} from './log.ts';
+import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
+import {formatVector} from './vector.ts';
+import {FileVersions} from './versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Overlay} from '../overlay/overlay.ts';
 import {repeat} from '../repeat.ts';
-import {type Node} from './node.ts';
 
 /** No writer waits for the journal, but a call that hangs must be noticed. */
 const TIMEOUT_MS = 10_000;
@@ -39,10 +37,8 @@ const END_TIMEOUT_MS = 3000;
 /** How long callers wait for the filesystem right after the start; it is usually mounted by then. */
 const START_MS = 10_000;
 
-type JournalOverlay = Pick<Overlay, 'records' | 'versions'>;
-
 export interface JournalOptions {
-	readonly node: Node;
+	readonly node: JournalNode;
 	readonly counter: JournalCounter;
 	/** Undefined while it is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
