@@ -8,7 +8,7 @@ import {completionScript} from '../../../src/commands/completion.ts';
 import {configModel} from '../../../src/commands/manual/pages.ts';
 import {NODE_A, NODE_B, NODE_C, startNode} from '../../support/http-node.ts';
 
-const PROGRAM = fileURLToPath(new URL('../../../src/commands/hfs-config.js', import.meta.url));
+const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
 
 /** Sources the script in a bash of its own and completes the last of the words. */
 const complete = async (...words: readonly string[]): Promise<string[]> =>

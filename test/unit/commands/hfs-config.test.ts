@@ -19,7 +19,7 @@ import {
 	type HttpNode,
 } from '../../support/http-node.ts';
 
-const PROGRAM = fileURLToPath(new URL('../../../src/commands/hfs-config.js', import.meta.url));
+const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
 
 interface Outcome {
 	readonly code: number;
