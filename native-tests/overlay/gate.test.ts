@@ -135,7 +135,7 @@ test.serial('sentinels exist as the gate says, also for root, and from the first
 			await tell({do: 'detach'});
 			await tell({do: 'refuse'});
 			t.is(await existing(), '');
-			await ok('! ls $M/ 2>/dev/null; ! cat $M/f 2>/dev/null');
+			await ok('fails ls $M/; fails cat $M/f');
 			t.regex(await ok('touch $M/f 2>&1 || true; stat $M/f 2>&1 || true'), /not connected/);
 			t.regex(await ok('mkdir $M/.hekafs/x 2>&1 || true'), /not permitted/);
 		},
@@ -172,7 +172,7 @@ test.serial(
 		await withOverlay(t, async ({ok}) => {
 			await ok('mkdir -p $B/.hekafs/markers; echo secret >$B/.hekafs/secret');
 			t.is(await ok('ls -A $M'), '');
-			await ok('! cat $M/.hekafs/secret 2>/dev/null; ! ls $M/.hekafs/markers 2>/dev/null');
+			await ok('fails cat $M/.hekafs/secret; fails ls $M/.hekafs/markers');
 			for (const script of [
 				'mv $M/.hekafs $M/x',
 				'rmdir $M/.hekafs',
@@ -189,7 +189,7 @@ test.serial(
 				'setfattr -n user.a -v 1 $M/.hekafs/reason',
 				'echo x >$M/.hekafs/reason',
 			])
-				await ok(`! { ${script}; } 2>/dev/null`);
+				await ok(`M=$M fails sh -c '${script}'`);
 			await ok('test -d $B/.hekafs/markers; test "$(cat $B/.hekafs/secret)" = secret; test ! -e $B/r');
 		});
 	},
@@ -200,7 +200,7 @@ test.serial('control takes known words, from root only', async t => {
 		await ok('echo verify >$M/.hekafs/control; printf heal >>$M/.hekafs/control');
 		t.regex(await ok('echo nonsense 2>&1 >$M/.hekafs/control || true'), /Invalid argument/);
 		await ok(
-			'! setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "echo verify >$M/.hekafs/control" 2>/dev/null',
+			'fails setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "echo verify >$M/.hekafs/control"',
 		);
 		t.deepEqual((await stats()).words, ['verify', 'heal']);
 	});

@@ -32,7 +32,7 @@ test.serial('open handles, locks and working directories go over to a new genera
 				echo second >&5; test "$(cat $M/f | tr '\\n' ' ')" = 'first second '
 				test $(ls | wc -l) = 300; echo x >new
 				echo third >&8; test "$(cat $B/log.1)" = third
-				! flock -n $B/l true; flock -u 7; flock -n $B/l true
+				fails flock -n $B/l true; flock -u 7; flock -n $B/l true
 				cat <&6 2>&1 || true`);
 				await ok('until test -e $B/../ready; do sleep 0.05; done');
 				await tell({do: 'switch'});

@@ -12,7 +12,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 	],
 	[
 		'mkdir, rmdir, not empty',
-		`mkdir $M/d; mkdir $M/d/e; ! rmdir $M/d 2>/dev/null; rmdir $M/d/e $M/d; test ! -e $B/d`,
+		`mkdir $M/d; mkdir $M/d/e; fails rmdir $M/d; rmdir $M/d/e $M/d; test ! -e $B/d`,
 	],
 	['rename over a file', `echo a >$M/a; echo b >$M/b; mv $M/a $M/b; test "$(cat $M/b)" = a; test ! -e $M/a`],
 	[
@@ -21,7 +21,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 	],
 	[
 		'symbolic links',
-		`ln -s target $M/l; test "$(readlink $M/l)" = target; echo t >$M/target; test "$(cat $M/l)" = t; ln -s nowhere $M/dangling; ! cat $M/dangling 2>/dev/null; rm $M/l $M/dangling`,
+		`ln -s target $M/l; test "$(readlink $M/l)" = target; echo t >$M/target; test "$(cat $M/l)" = t; ln -s nowhere $M/dangling; fails cat $M/dangling; rm $M/l $M/dangling`,
 	],
 	[
 		'hard links are one inode',
@@ -71,11 +71,11 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 	],
 	[
 		"permissions are the caller's",
-		`echo x >$M/f; chmod 600 $M/f; ! setpriv --reuid 1000 --regid 1000 --clear-groups cat $M/f 2>/dev/null; ! setpriv --reuid 1000 --regid 1000 --clear-groups touch $M/g 2>/dev/null; ! setpriv --reuid 1000 --regid 1000 --clear-groups rm -f $M/f 2>/dev/null; test -e $M/f`,
+		`echo x >$M/f; chmod 600 $M/f; fails setpriv --reuid 1000 --regid 1000 --clear-groups cat $M/f; fails setpriv --reuid 1000 --regid 1000 --clear-groups touch $M/g; fails setpriv --reuid 1000 --regid 1000 --clear-groups rm -f $M/f; test -e $M/f`,
 	],
 	[
 		'O_EXCL',
-		`(set -C; echo 1 >$M/f); ! (set -C; echo 2 >$M/f) 2>/dev/null; test "$(cat $M/f)" = 1; echo 3 >$B/g; ! (set -C; echo 4 >$M/g) 2>/dev/null; test "$(cat $B/g)" = 3`,
+		`(set -C; echo 1 >$M/f); fails sh -Cc "echo 2 >$M/f"; test "$(cat $M/f)" = 1; echo 3 >$B/g; fails sh -Cc "echo 4 >$M/g"; test "$(cat $B/g)" = 3`,
 	],
 	[
 		'O_APPEND from two sides',
@@ -127,17 +127,14 @@ for kind in stat.S_IFBLK, stat.S_IFSOCK, stat.S_IFCHR, stat.S_IFIFO:
     os.unlink('b')
 PY`,
 	],
-	[
-		'a removed working directory',
-		`mkdir $M/d; cd $M/d; rmdir $M/d; test $(stat -c %h .) = 0; ! touch f 2>/dev/null`,
-	],
+	['a removed working directory', `mkdir $M/d; cd $M/d; rmdir $M/d; test $(stat -c %h .) = 0; fails touch f`],
 	[
 		'extended attributes',
-		`echo x >$M/f; setfattr -n user.a -v 1 $M/f; setfattr -n user.empty $M/f; test "$(getfattr --only-values -n user.a $B/f)" = 1; test $(getfattr -d $M/f | grep -c user.) = 2; setfattr -x user.a $M/f; ! getfattr -n user.a $M/f 2>/dev/null; mkdir $M/d; setfattr -n user.d -v 2 $M/d; getfattr -n user.d $B/d >/dev/null`,
+		`echo x >$M/f; setfattr -n user.a -v 1 $M/f; setfattr -n user.empty $M/f; test "$(getfattr --only-values -n user.a $B/f)" = 1; test $(getfattr -d $M/f | grep -c user.) = 2; setfattr -x user.a $M/f; fails getfattr -n user.a $M/f; mkdir $M/d; setfattr -n user.d -v 2 $M/d; getfattr -n user.d $B/d >/dev/null`,
 	],
 	[
 		'backing attributes are out of reach',
-		`echo x >$M/f; setfattr -n trusted.mine -v 1 $B/f; ! setfattr -n trusted.mine -v 2 $M/f 2>/dev/null; ! setfattr -x trusted.mine $M/f 2>/dev/null; ! getfattr -n trusted.mine $M/f 2>/dev/null; test "$(getfattr --only-values -n trusted.mine $B/f)" = 1; ! getfattr -d -m - $M/f | grep trusted`,
+		`echo x >$M/f; setfattr -n trusted.mine -v 1 $B/f; fails setfattr -n trusted.mine -v 2 $M/f; fails setfattr -x trusted.mine $M/f; fails getfattr -n trusted.mine $M/f; test "$(getfattr --only-values -n trusted.mine $B/f)" = 1; getfattr -d -m - $M/f | fails grep trusted`,
 	],
 	[
 		'statfs',
@@ -149,7 +146,7 @@ PY`,
 	],
 	[
 		'names of 255 bytes, not of 256',
-		`n=$(printf %0255d 0); echo 1 >$M/$n; test "$(cat $B/$n)" = 1; ! echo 2 2>/dev/null >$M/0$n`,
+		`n=$(printf %0255d 0); echo 1 >$M/$n; test "$(cat $B/$n)" = 1; fails touch $M/0$n`,
 	],
 	[
 		'deep paths',
@@ -180,7 +177,7 @@ test "$(dd if=$B/f bs=1 skip=5000 count=5 2>/dev/null)" = hello`,
 	],
 	[
 		'flock between processes and with the backing',
-		`: >$M/l; exec 5>$M/l; flock -n 5; ! flock -n $M/l true; ! flock -n $B/l true; flock -u 5; flock -n $B/l true; (exec 6>$B/l; flock 6; sleep 0.5) & sleep 0.2; flock $M/l true; wait`,
+		`: >$M/l; exec 5>$M/l; flock -n 5; fails flock -n $M/l true; fails flock -n $B/l true; flock -u 5; flock -n $B/l true; (exec 6>$B/l; flock 6; sleep 0.5) & sleep 0.2; flock $M/l true; wait`,
 	],
 	[
 		'POSIX locks between processes and with the backing',

@@ -35,7 +35,7 @@ PY`),
 			);
 			await ok('rm $B/d/f');
 			t.true(await tell({do: 'nameChanged', ino: await inoOf(`${back}/d`), name: 'f'}));
-			await ok('! test -e $M/d/f; test -z "$(ls $M/d)"');
+			await ok('fails test -e $M/d/f; test -z "$(ls $M/d)"');
 		},
 		{attrTimeoutMs: HOUR_MS},
 	);

@@ -7,8 +7,8 @@ import {createInterface} from 'node:readline';
 import {fileURLToPath} from 'node:url';
 import {type ExecutionContext} from 'ava';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';
-import {type ChildResult, eventually, run} from './child.ts';
-import {PATIENCE_MS} from './wait-for.ts';
+import {type ChildResult, run} from './child.ts';
+import {PATIENCE_MS, waitFor} from './wait-for.ts';
 
 const PROGRAM = fileURLToPath(new URL('overlay-process.js', import.meta.url));
 
@@ -38,7 +38,7 @@ export interface OverlayUnderTest {
 	readonly stats: () => Promise<OverlayStatsAnswer>;
 	/** Runs a shell script with `$M` (mount point) and `$B` (backing) set; never fails by itself. */
 	readonly sh: (script: string, timeoutMs?: number) => Promise<ChildResult>;
-	/** Runs a shell script with `set -eu` and fails the test when it fails. @returns its output, trimmed */
+	/** Runs a shell script with `set -eu` and fails the test when it fails. `fails COMMAND` says that one must fail. @returns its output, trimmed */
 	readonly ok: (script: string, timeoutMs?: number) => Promise<string>;
 }
 
@@ -51,6 +51,12 @@ export interface StartOptions {
 	/** Lies below: an existing directory, which stays. Without it: a fresh local one. */
 	readonly backing?: string;
 }
+
+/** The codes from 126 on say that the command did not run, or was killed. */
+const FAILS =
+	'fails() { "$@" && set -- 0 "$@" || set -- $? "$@"; (($1 > 0 && $1 < 126)) || { echo "code $*"; false; }; }';
+/** `set -e` ignores the status of a command that begins with `!`. */
+const NEGATED = /(^|;)\s*! /m;
 
 const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
@@ -115,7 +121,8 @@ export const withOverlay = async (
 	const sh = (script: string, timeoutMs = PATIENCE_MS): Promise<ChildResult> =>
 		run('/bin/bash', ['-c', `M='${mnt}' B='${back}'; cd /; ${script}`], timeoutMs);
 	const ok = async (script: string, timeoutMs?: number): Promise<string> => {
-		const result = await sh(`set -eu; ${script}`, timeoutMs);
+		if (NEGATED.test(script)) throw new Error(`write "fails COMMAND" for "! COMMAND": ${script}`);
+		const result = await sh(`set -eu; ${FAILS}; ${script}`, timeoutMs);
 		if (result.code !== 0 || result.timedOut) {
 			const how = result.timedOut ? 'did not end' : `ended with ${String(result.code)}`;
 			t.fail(`${script}\n${how}: ${result.stdout}\n${result.stderr}\n${errors}`);
@@ -133,7 +140,7 @@ export const withOverlay = async (
 	} finally {
 		await tell({do: 'unmount'}).catch(() => child.kill('SIGKILL'));
 		await exited;
-		await eventually('unmounted', () => !isMounted(mnt));
+		await waitFor(() => !isMounted(mnt), {what: 'unmounted'});
 		rmSync(base, {recursive: true, force: true});
 	}
 	t.is(errors, '');
