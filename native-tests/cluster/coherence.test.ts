@@ -1,13 +1,15 @@
 /** What one node writes another node sees, within the second that a bare GlusterFS mount promises, whatever it has cached. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
-import {Cluster, config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
+import {config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/run-command.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const twoNodes = sharedCluster(2, 1);
 
 /** Waits until a look on the host shows it. It must not take longer than promised, with time for the looks of a busy machine. */
 const untilSeen = async (
@@ -32,7 +34,7 @@ nativeTest(
 	NEEDS,
 	'changes in place, replacements, new and removed names reach a node that has them cached',
 	async t => {
-		await using cluster = await Cluster.serving(2, 1);
+		const cluster = await twoNodes(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		const sees = async (path: string, text: string | undefined, what: string): Promise<void> =>
 			untilSeen(
@@ -99,7 +101,7 @@ nativeTest(
 	NEEDS,
 	'what a node has kept for long is dropped when another node changes it, by read, stat and listing alike',
 	async t => {
-		await using cluster = await Cluster.serving(2, 1);
+		const cluster = await twoNodes(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h2.shell(
 			`mkdir ${ROOT}/d ${ROOT}/e && echo one > ${ROOT}/d/f && touch ${ROOT}/d/gone && echo held > ${ROOT}/e/held`,
@@ -128,7 +130,7 @@ nativeTest(
 );
 
 nativeTest(NEEDS, 'a record changed in place is seen by the control plane of every node', async t => {
-	await using cluster = await Cluster.serving(2, 1);
+	const cluster = await twoNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h2.writeFile('/run/by-hand.vol', await config(h2, 'volfile'));
 	await h2.shell('mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m');

@@ -1,13 +1,15 @@
 /** A server that dies or falls silent: scripts on the other nodes pause at most, and nothing is lost. */
 import {type ExecutionContext} from 'ava';
-import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {type Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
+const threeServers = sharedCluster(3);
 /**
  * GlusterFS fails an operation that is in flight at the moment when a brick's connection breaks, now and then. What was not
  * done is done then; of a name made exclusively that is there it can't be told whose it is: EIO. Everything after it has to
@@ -65,7 +67,7 @@ nativeTest(
 	NEEDS,
 	'killed bricks, self-heal daemons and mounts: writers on all nodes go on, they come back by themselves',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		const cluster = await threeServers(t);
 		const {hosts} = cluster.lab;
 		const victim = cluster.host(2);
 		await underFault(t, cluster, hosts, async () => {
@@ -96,7 +98,7 @@ nativeTest(
 	NEEDS,
 	'a server cut off without a word: writers elsewhere pause, nothing fails; it catches up',
 	async t => {
-		await using cluster = await Cluster.serving(3);
+		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const cut = async (): Promise<void> => {
 			await h3.partition();

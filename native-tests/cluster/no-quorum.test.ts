@@ -1,4 +1,5 @@
 /** Reads without quorum: every node reads from its verified copy, says so, and goes back by itself. */
+import {setTimeout as delay} from 'node:timers/promises';
 import {ROOT, Cluster, SENTINELS, type Status, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type ExecutionContext} from 'ava';
 import {type Host} from '../support/lab-host.ts';
@@ -89,7 +90,10 @@ const endMount = async (
 	const {files} = (await copyOf())!;
 	for (const {pid} of host.processes('--process-name fuse')) host.signal(pid, 'SIGTERM');
 	const looksEndAt = performance.now() + LOOKS_MS;
-	while (performance.now() < looksEndAt) t.is((await copyOf())!.files, files);
+	while (performance.now() < looksEndAt) {
+		t.is((await copyOf())!.files, files);
+		await delay(200);
+	}
 };
 
 nativeTest(

@@ -1,4 +1,5 @@
 /** A cluster of hosts with real glusterds and hekafsds, and what tests want to know of it. */
+import {queryControl} from '../../src/http/control-client.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
@@ -29,9 +30,10 @@ export interface Status {
 	readonly reasons: ReadonlyArray<{readonly code: string; readonly text: string; readonly remedy: string}>;
 }
 
-export const statusOf = async (host: Host): Promise<Status> => {
-	const {stdout} = await host.hfs(['status', '--json']);
-	return JSON.parse(stdout) as Status;
+/** Asks as `hfs_config status` does, but from this process: tests ask often, and that program takes 0.2 s of a processor to start. */
+export const statusOf = async ({namespaces}: Host): Promise<Status> => {
+	const socketPath = `/proc/${namespaces.initPid}/root/run/hekafs/control.sock`;
+	return JSON.parse(await queryControl('/v1/status', {socketPath})) as Status;
 };
 
 /** Waits until a sentinel exists (or not), as a health check would see it. */
