@@ -34,7 +34,7 @@ interface CopyOverlay {
 }
 
 /** Described in src/heal/node.ts. */
-interface CopyNode {
+interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
 		(MountedRoot & {readonly generation: number; readonly set?: ServerSet | undefined}) | undefined;
@@ -52,12 +52,12 @@ export interface KeptCopiesOptions {
 export class KeptCopies {
 	readonly #copies: Copies;
 	readonly #overlay: CopyOverlay;
-	readonly #node: () => CopyNode;
+	readonly #node: () => ClusterNode;
 	#isChecked = false;
 	#followed = 0;
 	#served = 0;
 
-	constructor(options: KeptCopiesOptions, overlay: CopyOverlay, node: () => CopyNode) {
+	constructor(options: KeptCopiesOptions, overlay: CopyOverlay, node: () => ClusterNode) {
 		this.#copies = new Copies({...options, lookEveryMs: LOOK_EVERY_MS, ring: overlay.changed});
 		this.#overlay = overlay;
 		this.#node = node;
