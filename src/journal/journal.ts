@@ -14,7 +14,7 @@ import {FileVersions} from './versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {repeat} from '../repeat.ts';
 
-/** No writer waits for the journal, but a call that hangs must be noticed. */
+/** Writers don't wait this long for the journal, but a call that hangs must be noticed. */
 const TIMEOUT_MS = 10_000;
 
 export const filesOf = (backing: Backing): JournalFiles => directoryOf(backing, () => TIMEOUT_MS);

@@ -1,4 +1,4 @@
-/** The steps of a change of the server set: each does one thing and makes no choice; heal/change/plan.ts has made them. */
+/** The steps of a change of the server set: each does one thing. A plan (plan.ts) says which steps run, and in which order. */
 import {randomBytes} from 'node:crypto';
 import {describeError, errorCodeOf, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
