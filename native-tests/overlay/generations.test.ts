@@ -1,6 +1,7 @@
 /** Switching the mount below, and that everything that was given out comes back. */
 import test from 'ava';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {PATIENCE_MS, waitFor} from '../support/wait-for.ts';
 
 /** Two mounts of one directory, as two generations of a GlusterFS mount are: the same inode numbers. */
 const withTwoMounts = async (
@@ -155,4 +156,27 @@ test.serial('eight processes work in one directory', async t => {
 		);
 		t.is((await stats()).inFlightMutations, 0);
 	});
+});
+
+test.serial('a file that a slow mount makes after the next one has taken over is no error', async t => {
+	const patient = {writeWaitMs: PATIENCE_MS, deadlines: {writesMs: PATIENCE_MS}};
+	const createLate = async (slow: OverlayUnderTest, {tell, sh, stats}: OverlayUnderTest): Promise<void> => {
+		await tell({do: 'switchTo', generation: 1, path: slow.mnt});
+		await tell({do: 'open'});
+		// Lookups pass there, and CREATE waits.
+		await slow.tell({do: 'switch'});
+		const writing = sh('echo x >$M/f');
+		await waitFor(async () => (await stats()).inFlightMutations === 1, {what: 'CREATE waits'});
+		// The same files on another device, as with each new private mount.
+		await tell({do: 'switchTo', generation: 2, path: slow.back});
+		await tell({do: 'open'});
+		await slow.tell({do: 'open'});
+		t.like(await writing, {code: 0, stderr: ''});
+		t.is(await slow.ok('cat $B/f'), 'x');
+	};
+	await withOverlay(
+		t,
+		async slow => withOverlay(t, async overlay => createLate(slow, overlay), {...patient, detached: true}),
+		patient,
+	);
 });

@@ -172,7 +172,7 @@ export class Guard {
 				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
 				// After ESTALE the kernel makes the system call again. That try could be refused, though this one may have been made.
 				if (found === -ESTALE && lost !== -ESTALE) result = -EIO;
-				else result = found === NOT_DONE ? run(generation) : found;
+				else result = this.#answerIn(generation, found === NOT_DONE ? run(generation) : found);
 			} finally {
 				this.#gate.leave();
 			}
@@ -199,6 +199,14 @@ export class Guard {
 			if (performance.now() >= giveUpAtMs) return 0;
 			pause(PAUSE_MS);
 		}
+	}
+
+	/**
+	 * The files of a mount that was replaced during the request lie on another device than the new root. Such an answer counts as lost with
+	 * its mount. A client must not get EXDEV for it: mv(1) would copy the file instead of renaming it.
+	 */
+	#answerIn<T>(generation: number, result: T): T | number {
+		return result === -EXDEV && this.#root.generation !== generation ? -ENOTCONN : result;
 	}
 
 	/** Whether a retry may soon get another answer: after a switch, from the remaining servers, or after a repair. */
@@ -235,7 +243,7 @@ export class Guard {
 				continue;
 			}
 			if (copyOf(generation) !== 0) return COPY_SERVES;
-			const result = run(generation);
+			const result = this.#answerIn(generation, run(generation));
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
 			// `moved` last: the copy serves before the gate refuses.

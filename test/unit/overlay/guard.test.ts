@@ -458,3 +458,30 @@ test('a change whose answer was lost never ends with ESTALE, after which the ker
 		-ERRNO.EIO,
 	);
 });
+
+test('EXDEV of a mount that was replaced meanwhile reaches no client; that of another filesystem does', t => {
+	const {set, attach, guard} = setUp(0);
+	const replacedBy =
+		(state: GateState) =>
+		(generation: number): number => {
+			attach(generation + 1);
+			set(state, generation + 1);
+			return -ERRNO.EXDEV;
+		};
+	attach(1);
+	set('open');
+	t.is(
+		guard.mutate(replacedBy('open'), generation => generation),
+		2,
+		'inspected in the next one',
+	);
+	t.is(
+		guard.mutate(() => -ERRNO.EXDEV, repeatable),
+		-ERRNO.EXDEV,
+	);
+	t.is(
+		guard.read(() => -ERRNO.EXDEV),
+		-ERRNO.EXDEV,
+	);
+	t.is(guard.mutate(replacedBy('refusing'), repeatable), -ERRNO.ENOTCONN);
+});
