@@ -1,7 +1,7 @@
 /** The journal of a real daemon: who did what, over restarts and kills; versions of files that no copy takes along. */
 import {mkdirSync, rmSync, writeFileSync} from 'node:fs';
 import {dirname} from 'node:path';
-import {start} from '../support/child.ts';
+import {eventually, start} from '../support/child.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -128,8 +128,8 @@ nativeTest(NEEDS, '--follow tells what comes', async t => {
 	const follower = start(program!, args);
 	let told = '';
 	follower.child.stdout!.on('data', (chunk: Buffer) => (told += chunk.toString()));
-	const untilTold = async (count: number): Promise<true> =>
-		waitFor(() => told.split('\n').length > count, {what: `${count} lines`});
+	const untilTold = async (count: number): Promise<void> =>
+		eventually(`${count} lines`, () => told.split('\n').length > count);
 	await untilTold(2);
 	t.is((await daemon.shell('echo 2 > "$1"/b')).exitCode, 0);
 	await untilTold(4);

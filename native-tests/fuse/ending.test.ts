@@ -4,12 +4,11 @@ import os from 'node:os';
 import path from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
-import {run, start} from '../support/child.ts';
+import {eventually, run, start} from '../support/child.ts';
 import {exitCodes, isMounted, withMount} from '../support/memory-mount.ts';
 import {CELL, createMemoryState} from '../support/memory-state.ts';
 import {mountSession} from '../../src/fuse/session.ts';
 import {errorCodeOf} from '../../src/errors.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 const descriptors = (): number => fs.readdirSync('/proc/self/fd').length;
 const threads = (): number => fs.readdirSync('/proc/self/task').length;
@@ -30,7 +29,7 @@ test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and 
 	const round = async (i: number): Promise<void> =>
 		withMount(t, {workers: 2}, async ({mountpoint, session}) => {
 			const reader = start('sh', ['-c', `exec 3<${mountpoint}/plain; echo open; exec sleep 30`]);
-			await waitFor(() => session.stats().requests > 3, {what: 'the file is open'});
+			await eventually('the file is open', () => session.stats().requests > 3);
 			if (i % 2 === 0) await session.unmount();
 			else await session.unmount({lazy: true});
 			t.is(await session.closed, 'unmounted');
@@ -41,14 +40,14 @@ test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and 
 	await round(0);
 	const before = {descriptors: descriptors(), threads: threads()};
 	for (let i = 0; i < ROUNDS; i++) await round(i);
-	await waitFor(() => descriptors() <= before.descriptors, {what: 'descriptors are back'});
-	await waitFor(() => threads() <= before.threads, {what: 'threads are back'});
+	await eventually('descriptors are back', () => descriptors() <= before.descriptors);
+	await eventually('threads are back', () => threads() <= before.threads);
 });
 
 test.serial('unmounts with operations hung', async t => {
 	await withMount(t, {deadlineMs: 60_000}, async ({mountpoint, session, cells}) => {
 		const hung = Array.from({length: 6}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
-		await waitFor(() => cells[CELL.hung]! >= 3, {what: 'they hang'});
+		await eventually('they hang', () => cells[CELL.hung]! >= 3);
 		const began = performance.now();
 		await session.unmount();
 		t.true(performance.now() - began < 30_000);
@@ -62,7 +61,7 @@ test.serial('a thread that hangs in a system call holds nothing up but itself', 
 	t.is((await run('mkfifo', [fifo])).code, 0);
 	await withMount(t, {workerData: createMemoryState(fifo)}, async ({mountpoint, session}) => {
 		const stuck = start('stat', [`${mountpoint}/stuck`]);
-		await waitFor(() => session.stats().inFlight === 1, {what: 'it is under way'});
+		await eventually('it is under way', () => session.stats().inFlight === 1);
 		const began = performance.now();
 		await session.unmount();
 		t.true(performance.now() - began < 30_000);
@@ -71,7 +70,7 @@ test.serial('a thread that hangs in a system call holds nothing up but itself', 
 		t.is((await stuck.result).code, 1);
 		// The other end of the FIFO lets the thread go.
 		fs.closeSync(fs.openSync(fifo, 'w'));
-		await waitFor(() => session.stats().stuckWorkers === 0, {what: 'the thread ends'});
+		await eventually('the thread ends', () => session.stats().stuckWorkers === 0);
 	});
 	// The FIFO's own descriptor is lost with the thread that was ended before it could close it.
 	t.is(openDevices(), 0);
@@ -86,7 +85,7 @@ for (const [program, ...flags] of [
 		await withMount(t, {}, async ({mountpoint, session}) => {
 			t.is((await run(program, [...flags, mountpoint])).code, 0);
 			t.is(await session.closed, 'unmounted');
-			await waitFor(() => session.stats().workers === 0, {what: 'the workers end'});
+			await eventually('the workers end', () => session.stats().workers === 0);
 		});
 	});
 
@@ -94,7 +93,7 @@ test.serial('an abort through fusectl ends the session as aborted, and the dead 
 	await withMount(t, {}, async ({mountpoint, session}) => {
 		fs.writeFileSync(`/sys/fs/fuse/connections/${session.connection}/abort`, '1');
 		t.is(await session.closed, 'aborted');
-		await waitFor(() => !isMounted(mountpoint), {what: 'the dead mount is removed'});
+		await eventually('the dead mount is removed', () => !isMounted(mountpoint));
 	});
 });
 
@@ -112,7 +111,7 @@ test.serial('a worker module that fails: mounting fails and leaves nothing behin
 	);
 	t.is(errorCodeOf(error), 'HEKAFS_MOUNT_FAILED');
 	t.false(isMounted(mountpoint));
-	await waitFor(() => descriptors() <= before, {what: 'descriptors are back'});
+	await eventually('descriptors are back', () => descriptors() <= before);
 	fs.rmdirSync(mountpoint);
 });
 

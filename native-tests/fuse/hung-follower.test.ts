@@ -5,9 +5,9 @@ import path from 'node:path';
 import test from 'ava';
 import {createChangedRing} from '../../src/copy/changed-ring.ts';
 import {Copies} from '../../src/copy/copies.ts';
+import {eventually} from '../support/child.ts';
 import {withMount} from '../support/memory-mount.ts';
 import {CELL} from '../support/memory-state.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 
@@ -26,9 +26,9 @@ test.serial('a thread that hangs in a mount keeps nobody from following the next
 		});
 		try {
 			await copies.follow({path: mountpoint}, FILESYSTEM);
-			await waitFor(() => cells[CELL.hung] === 1, {what: 'its thread hangs'});
+			await eventually('its thread hangs', () => cells[CELL.hung] === 1);
 			await copies.follow({path: next}, FILESYSTEM);
-			await waitFor(() => copies.newestOf(FILESYSTEM)?.bytes === 1, {what: 'the next one is copied'});
+			await eventually('the next one is copied', () => copies.newestOf(FILESYSTEM)?.bytes === 1);
 			t.is(cells[CELL.hung], 1, 'the thread still hangs');
 		} finally {
 			await copies.stop();

@@ -3,10 +3,9 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import test from 'ava';
-import {run, start, type RunningChild} from '../support/child.ts';
+import {eventually, run, start, type RunningChild} from '../support/child.ts';
 import {exitCodes, isMounted, withMount} from '../support/memory-mount.ts';
 import {CELL} from '../support/memory-state.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
 	await withMount(t, {}, async ({mountpoint, session, problems}) => {
@@ -52,7 +51,7 @@ test.serial('an operation that throws is answered EIO and reported, and the work
 			t.regex((await run('cat', [`${mountpoint}/throws`])).stderr, /Input\/output error/);
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
 		t.is(session.stats().workers, 2);
-		await waitFor(() => problems.length === 5, {what: 'the problem is reported'});
+		await eventually('the problem is reported', () => problems.length === 5);
 		t.regex(problems[0] ?? '', /LOOKUP threw: .*planted/s);
 	});
 });
@@ -60,7 +59,7 @@ test.serial('an operation that throws is answered EIO and reported, and the work
 test.serial('one hung operation: others go on, and its late answer is undone', async t => {
 	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, cells, release}) => {
 		const hung = start('stat', [`${mountpoint}/hang1`]);
-		await waitFor(() => cells[CELL.hung] === 1, {what: 'it hangs'});
+		await eventually('it hangs', () => cells[CELL.hung] === 1);
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
 		// The second worker is the last free one: this request waits until the pool has grown.
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
@@ -72,7 +71,7 @@ test.serial('one hung operation: others go on, and its late answer is undone', a
 		t.is(session.stats().overdueAnswered, 1);
 		t.is(cells[CELL.undone], 0);
 		release();
-		await waitFor(() => cells[CELL.undone] === 1, {what: 'the late answer is undone'});
+		await eventually('the late answer is undone', () => cells[CELL.undone] === 1);
 	});
 });
 
@@ -98,7 +97,7 @@ test.serial('a mount that the kernel has ended, since we stood still, does not s
 		t.regex(fs.readFileSync(told, 'utf8'), /connection abort/);
 		fs.unlinkSync(told);
 		t.is(await session.closed, 'aborted');
-		await waitFor(() => !isMounted(mountpoint), {what: 'the mount is gone'});
+		await eventually('the mount is gone', () => !isMounted(mountpoint));
 		await client.result;
 	});
 });
@@ -111,18 +110,15 @@ test.serial('64 hung operations: local ones go on, the pool grows, and shrinks a
 			const local = await run('cat', [`${mountpoint}/local`], 30_000);
 			t.is(local.stdout, 'local\n');
 		}
-		await waitFor(() => cells[CELL.hung] === 64, {what: 'all hang'});
+		await eventually('all hang', () => cells[CELL.hung] === 64);
 		t.true(session.stats().workers > 64);
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
 		release();
 		t.deepEqual(new Set(await exitCodes(hung)), new Set([0]));
-		await waitFor(
-			async () => {
-				await run('cat', [`${mountpoint}/plain`]);
-				return session.stats().workers <= 8;
-			},
-			{what: 'surplus workers retire'},
-		);
+		await eventually('surplus workers retire', async () => {
+			await run('cat', [`${mountpoint}/plain`]);
+			return session.stats().workers <= 8;
+		});
 	});
 });
 
@@ -141,7 +137,7 @@ test.serial('a pool that may not grow still answers everything', async t => {
 test.serial('a killed client ends although its operation hangs', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 30_000}, async ({mountpoint, cells}) => {
 		const running = start('stat', [`${mountpoint}/hang1`]);
-		await waitFor(() => cells[CELL.hung] === 1, {what: 'it hangs'});
+		await eventually('it hangs', () => cells[CELL.hung] === 1);
 		const queued = start('stat', [`${mountpoint}/hang2`]);
 		await new Promise(resolve => setTimeout(resolve, 200));
 		const began = performance.now();
@@ -160,7 +156,7 @@ signal.signal(signal.SIGUSR1, lambda *_: None)
 try: os.stat(sys.argv[1])
 except OSError as error: print(os.strerror(error.errno))`;
 		const client = start('python3', ['-c', script, `${mountpoint}/hang`], 20_000);
-		await waitFor(() => cells[CELL.hung] === 1, {what: 'it hangs'});
+		await eventually('it hangs', () => cells[CELL.hung] === 1);
 		client.child.kill('SIGUSR1');
 		t.is((await client.result).stdout, 'Connection timed out\n');
 	});
@@ -192,10 +188,10 @@ test.serial('invalidation reaches the kernel', async t => {
 test.serial('lookups and forgets, opens and releases balance', async t => {
 	await withMount(t, {}, async ({mountpoint, session, cells}) => {
 		for (let i = 0; i < 20; i++) await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`]);
-		await waitFor(() => cells[CELL.releases] === cells[CELL.opens], {what: 'releases arrive'});
+		await eventually('releases arrive', () => cells[CELL.releases] === cells[CELL.opens]);
 		t.is(cells[CELL.opens], 40);
 		fs.writeFileSync('/proc/sys/vm/drop_caches', '2');
-		await waitFor(() => cells[CELL.forgets] === cells[CELL.lookups], {what: 'forgets arrive'});
+		await eventually('forgets arrive', () => cells[CELL.forgets] === cells[CELL.lookups]);
 		t.true(cells[CELL.lookups]! >= 2);
 		t.is(session.stats().inFlight, 0);
 	});

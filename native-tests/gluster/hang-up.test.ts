@@ -8,10 +8,9 @@ import {mkdir, readFile, rename, stat, truncate, writeFile} from 'node:fs/promis
 import {join} from 'node:path';
 import {type ClientMount} from '../../src/gluster/client-mount.ts';
 import {findProcessesBelow} from '../../src/gluster/process.ts';
-import {run} from '../support/child.ts';
+import {eventually, run} from '../support/child.ts';
 import {GlusterLab} from '../support/gluster-lab.ts';
 import {nativeTest} from '../support/requirements.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
 
@@ -48,12 +47,12 @@ nativeTest(
 			for (const {pid} of await findProcessesBelow(lab.directory)) process.kill(pid, 'SIGHUP');
 			await using visitor = await lab.mount(1, 'conf-none');
 			t.true(visitor.alive());
-			await waitFor(() => existsSync(lab.log('brick1')), {what: 'the brick has a new log'});
+			await eventually('the brick has a new log', () => existsSync(lab.log('brick1')));
 		};
 		const write = async ({directory}: ClientMount): Promise<boolean> =>
 			(await run('sh', ['-c', 'echo x >"$1/f"', 'sh', directory], 10_000)).code === 0;
-		const untilWritten = async (mount: ClientMount): Promise<true> =>
-			waitFor(async () => write(mount), {what: 'a write succeeds'});
+		const untilWritten = async (mount: ClientMount): Promise<void> =>
+			eventually('a write succeeds', async () => write(mount));
 		await lab.prepare(1);
 		const first = await lab.start(1);
 		await using old = await lab.mount(1);
@@ -82,6 +81,6 @@ nativeTest(NEEDS, 'a log that is copied and truncated goes on from its beginning
 	await truncate(lab.log('brick1'));
 	await using mount = await lab.mount(1);
 	t.true(mount.alive());
-	await waitFor(async () => (await stat(lab.log('brick1'))).size > 0, {what: 'the brick logs'});
+	await eventually('the brick logs', async () => (await stat(lab.log('brick1'))).size > 0);
 	t.regex(await readFile(lab.log('brick1'), 'utf8'), /^\[/);
 });

@@ -1,18 +1,15 @@
 /** Whatever clients did, and however they ended: nodes, names, handles and descriptors come back to what they were. */
 import {type ExecutionContext} from 'ava';
 import {endBackings, overEach} from '../support/backings.ts';
+import {eventually} from '../support/child.ts';
 import {type OverlayStatsAnswer, type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
-import {waitFor} from '../support/wait-for.ts';
 
 const allGivenBack = async (t: ExecutionContext, {ok, stats}: OverlayUnderTest): Promise<void> => {
-	await waitFor(
-		async () => {
-			await ok('rm -rf $M/*; echo 2 >/proc/sys/vm/drop_caches');
-			const {nodes, names, handles} = await stats();
-			return nodes === 0 && names === 0 && handles === 0;
-		},
-		{what: 'everything is given back'},
-	).catch(async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`));
+	await eventually('everything is given back', async () => {
+		await ok('rm -rf $M/*; echo 2 >/proc/sys/vm/drop_caches');
+		const {nodes, names, handles} = await stats();
+		return nodes === 0 && names === 0 && handles === 0;
+	}).catch(async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`));
 };
 
 /** Of a thread, for its event loop. Workers that were started because requests waited stay for some seconds. */
@@ -25,14 +22,11 @@ const descriptorsGivenBack = async (
 	before: Pick<OverlayStatsAnswer, 'descriptors' | 'workers'>,
 ): Promise<void> => {
 	let seen = '';
-	await waitFor(
-		async () => {
-			const {descriptors, workers} = await stats();
-			seen = `${descriptors} with ${workers} workers, ${before.descriptors} with ${before.workers} before`;
-			return descriptors <= before.descriptors + 2 + PER_WORKER * (workers - before.workers);
-		},
-		{what: 'descriptors are given back'},
-	).catch((error: unknown) => t.fail(`${String(error)}: ${seen}`));
+	await eventually('descriptors are given back', async () => {
+		const {descriptors, workers} = await stats();
+		seen = `${descriptors} with ${workers} workers, ${before.descriptors} with ${before.workers} before`;
+		return descriptors <= before.descriptors + 2 + PER_WORKER * (workers - before.workers);
+	}).catch((error: unknown) => t.fail(`${String(error)}: ${seen}`));
 };
 
 endBackings();
@@ -93,7 +87,7 @@ overEach('locks that were had, refused, waited for, or left behind by a killed p
 			const {ok, stats} = overlay;
 			const before = await stats();
 			t.is(await ok(`setsid -w python3 -c "${LOCKS}" $M/f 2>&1 || true`), '');
-			await waitFor(async () => (await stats()).handles === 0, {what: 'no handle is left'}).catch(
+			await eventually('no handle is left', async () => (await stats()).handles === 0).catch(
 				async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`),
 			);
 			await allGivenBack(t, overlay);

@@ -43,3 +43,15 @@ export const start = (program: string, args: readonly string[], timeoutMs = PATI
 
 export const run = (program: string, args: readonly string[], timeoutMs?: number): Promise<ChildResult> =>
 	start(program, args, timeoutMs).result;
+
+/** Polls until the condition holds. Unlike in `waitFor`, an exception of the condition ends the wait. @throws when it does not in time */
+export const eventually = async (
+	what: string,
+	condition: () => boolean | Promise<boolean>,
+): Promise<void> => {
+	for (const end = performance.now() + PATIENCE_MS; performance.now() < end;) {
+		if (await condition()) return;
+		await new Promise(resolve => setTimeout(resolve, 10));
+	}
+	throw new Error(`not within ${PATIENCE_MS} ms: ${what}`);
+};

@@ -4,9 +4,8 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {type ExecutionContext} from 'ava';
-import {start, type RunningChild} from './child.ts';
+import {eventually, start, type RunningChild} from './child.ts';
 import {runOrThrow} from './run-command.ts';
-import {waitFor} from './wait-for.ts';
 
 const program = (name: string): string =>
 	fileURLToPath(new URL(`../../../native-tests/support/${name}`, import.meta.url));
@@ -97,14 +96,11 @@ export const checkAppends = async (
 	for (const node of nodes) {
 		// A node may take a second or two to see that the file has grown elsewhere.
 		let found: readonly string[] = [];
-		await waitFor(
-			async () => {
-				const text = await shell(node, 'cat "$1"/log');
-				found = text.split('\n').slice(0, -1).map(nameOfLine);
-				return text.length === nodes.length * CLIENTS_PER_NODE * bytesOfLines(lines);
-			},
-			{what: 'all bytes are there'},
-		);
+		await eventually('all bytes are there', async () => {
+			const text = await shell(node, 'cat "$1"/log');
+			found = text.split('\n').slice(0, -1).map(nameOfLine);
+			return text.length === nodes.length * CLIENTS_PER_NODE * bytesOfLines(lines);
+		});
 		t.is(found.filter(name => name === 'torn').length, 0, 'torn lines');
 		t.is(new Set(found).size, nodes.length * CLIENTS_PER_NODE * lines);
 	}
@@ -204,13 +200,14 @@ const staying = async (
 	const running = start(program!, args, TIMEOUT_MS);
 	let text = '';
 	running.child.stdout!.on('data', (chunk: Buffer) => (text += chunk.toString()));
-	await waitFor(() => / \d+\n/.test(text), {what: `a client says that it does ${kind}`});
+	await eventually(`a client says that it does ${kind}`, () => / \d+\n/.test(text));
 	const pid = / (\d+)\n/.exec(text)![1]!;
 	// A signal that comes before the call would be handled only after it.
 	if (kind === 'wait')
-		await waitFor(async () => (await shell(node, `cut -d' ' -f3 /proc/${pid}/stat`)).trim() === 'S', {
-			what: 'the client sleeps in its lock',
-		});
+		await eventually(
+			'the client sleeps in its lock',
+			async () => (await shell(node, `cut -d' ' -f3 /proc/${pid}/stat`)).trim() === 'S',
+		);
 	return {pid, running};
 };
 
@@ -239,5 +236,5 @@ export const checkHolders = async (t: ExecutionContext, one: Node, two: Node): P
 	await shell(one, `kill -KILL ${holder.pid}`);
 	t.regex((await waiter.running.result).stdout, /\nflock fcntl\n/, 'the holder is dead: the waiter has them');
 	await holder.running.result;
-	await waitFor(async () => (await tries(one)) === 'flock fcntl', {what: 'all locks are free'});
+	await eventually('all locks are free', async () => (await tries(one)) === 'flock fcntl');
 };
