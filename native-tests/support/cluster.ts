@@ -1,5 +1,6 @@
 /** A cluster of hosts with real glusterds and hekafsds, and what tests want to know of it. */
 import {queryControl} from '../../src/http/control-client.ts';
+import {parseReport} from '../../src/membership/report.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
@@ -33,7 +34,9 @@ export interface Status {
 /** Asks as `hfs_config status` does, but from this process: tests ask often, and that program takes 0.2 s of a processor to start. */
 export const statusOf = async ({namespaces}: Host): Promise<Status> => {
 	const socketPath = `/proc/${namespaces.initPid}/root/run/hekafs/control.sock`;
-	return JSON.parse(await queryControl('/v1/status', {socketPath})) as Status;
+	const read = parseReport(Buffer.from(await queryControl('/v1/status', {socketPath})));
+	if (read.kind !== 'report') throw new Error(`the status report is not valid: ${read.problem}`);
+	return read.report;
 };
 
 /** Waits until a sentinel exists (or not), as a health check would see it. */
