@@ -53,8 +53,11 @@ export interface StartOptions {
 }
 
 /** The codes from 126 on say that the command did not run, or was killed. */
-const FAILS =
-	'fails() { "$@" && set -- 0 "$@" || set -- $? "$@"; (($1 > 0 && $1 < 126)) || { echo "code $*"; false; }; }';
+const FAILS = `fails() {
+	local code=0
+	"$@" || code=$?
+	((code > 0 && code < 126)) || { echo "$* ended with $code"; false; }
+}`;
 /** `set -e` ignores the status of a command that begins with `!`. */
 const NEGATED = /(^|;)\s*! /m;
 
