@@ -8,7 +8,7 @@ import {
 	createRootCells,
 	CurrentRoot,
 } from '../../../src/overlay/generations/current-root.ts';
-import {Guard, NOT_DONE, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
+import {Guard, NOT_DONE, pause, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -484,4 +484,9 @@ test('EXDEV of a mount that was replaced meanwhile reaches no client; that of an
 		-ERRNO.EXDEV,
 	);
 	t.is(guard.mutate(replacedBy('refusing'), repeatable), -ERRNO.ENOTCONN);
+	const alwaysReplaced = (generation: number): number => {
+		pause(100);
+		return replacedBy('open')(generation);
+	};
+	t.is(guard.read(alwaysReplaced), -ERRNO.ENOTCONN, 'a read whose patience ends');
 });
