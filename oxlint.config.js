@@ -33,7 +33,7 @@ const HOMES = {
 	'fast-xml-parser': ['discovery/peer-status.ts'],
 	koffi: ['posix/libc.ts'],
 	leven: ['settings/config-sources.ts'],
-	'lru-cache': ['backing', 'discovery', 'http'],
+	'lru-cache': ['backing', 'copy', 'discovery', 'http'],
 	msgpackr: ['journal'],
 	'prom-client': ['http/metrics.ts'],
 	zod: ['membership', 'journal', 'heal', 'http', 'commands', 'daemon', 'settings', 'repair'],

@@ -8,7 +8,7 @@ cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 entries=(
 	daemon/hekafsd commands/hfs-config doctor/try-xattr
 	programs/launcher-process plugins/runner-process echo/echo-process
-	overlay/serving-thread overlay/generations/root-thread copy/snapshot-thread
+	overlay/serving-thread overlay/generations/root-thread
 )
 entries=("${entries[@]/%/.js}")
 

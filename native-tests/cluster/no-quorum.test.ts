@@ -121,8 +121,8 @@ nativeTest(
 		});
 		t.log('copy', JSON.stringify(await copyOf()));
 		t.is(
-			(await h1.shell('stat -c %a /var/lib/hekafs/copy; stat -c %a /var/lib/hekafs/copy/* | sort -u')).trim(),
-			'700\n600',
+			(await h1.shell(`find /var/lib/hekafs/copy -printf '%y %m %u\\n' | sort -u`)).trim(),
+			'd 700 root\nf 600 root',
 		);
 		await h1.shell('cat >/run/reader.py', [], {input: READER});
 		const reader = await h1.spawn(['python3', '/run/reader.py', ROOT]);

@@ -12,6 +12,7 @@ import {ERRNO, isCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, O} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
+import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {stateFrom, type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
 import {componentsOf, parentOf, SLASH} from './beneath.ts';
 import {
@@ -42,7 +43,6 @@ import {
 	withDescriptor,
 	writeNew,
 	writeOver,
-	XATTR_SIZE_MAX,
 } from './files.ts';
 import {changedMsFrom, Remembered, stampFrom} from './remembered.ts';
 

@@ -9,6 +9,7 @@ import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {ATTEMPTS} from '../posix/open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
+import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {componentsOf, SLASH} from './beneath.ts';
 
 const CHUNK_BYTES = 65_536;
@@ -219,8 +220,6 @@ export const removeTree = async (path: Buffer): Promise<void> => {
 export const isMissing = (errno: number): boolean =>
 	errno === -ERRNO.ENOENT || errno === -ERRNO.ENOTDIR || errno === -ERRNO.ELOOP || errno === -ERRNO.ESTALE;
 
-/** XATTR_SIZE_MAX and XATTR_LIST_MAX, linux/limits.h. */
-export const XATTR_SIZE_MAX = 65_536;
 const HASHED_AT_ONCE_BYTES = 1 << 20;
 /** Attributes that users may set; the other namespaces belong to GlusterFS and the kernel. */
 const OF_USERS = /^(user|security)\./;

@@ -75,7 +75,7 @@ const xattrsText = (full: Buffer): string => {
 	const fd = openat(AT_FDCWD, cstring(full), O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
 	if (fd < 0) return '';
 	try {
-		return readUserXattrs(fd, undefined)
+		return readUserXattrs(fd)
 			.map(({name, value}) => `${name.toString('latin1')}=${value.toString('hex')}`)
 			.sort()
 			.join('\n');
@@ -167,8 +167,8 @@ const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Scann
 	fs.fchownSync(fd, uid, gid);
 	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
 	try {
-		const wanted = readUserXattrs(source, undefined);
-		for (const {name} of readUserXattrs(fd, undefined))
+		const wanted = readUserXattrs(source);
+		for (const {name} of readUserXattrs(fd))
 			if (!wanted.some(xattr => xattr.name.equals(name)))
 				checkResult('removexattr', fremovexattr(fd, cstring(name)));
 		for (const {name, value} of wanted) checkResult('setxattr', fsetxattr(fd, cstring(name), value));

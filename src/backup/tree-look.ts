@@ -5,7 +5,7 @@ import {HekafsError} from '../errors.ts';
 import {errnoName, ERRNO} from '../posix/errno.ts';
 import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
-import {inoOf, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from '../copy/node.ts';
+import {inoOf, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from '../copy/record.ts';
 
 /** The machinery's directory, which is not part of the users' tree. */
 export const HIDDEN = '.hekafs';

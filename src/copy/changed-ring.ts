@@ -1,27 +1,27 @@
 /**
- * Reports changes by users to the follower's thread: those of this node from the serving threads, those of others from the journals. A ring
- * in shared memory.
+ * Reports changes by users to the follower: those of this node from the serving threads, those of others from the journals. A ring in
+ * shared memory.
  */
 
-/** Counts all changes; the follower sleeps on it. */
+/** Counts all changes; the follower waits on it. */
 const HEAD = 0;
 const HEADER_WORDS = 4;
 const ENTRIES = 2048;
-/** Sequence, length of the name, inode numbers of the file and the directory, the name's bytes (NAME_MAX of Linux is 255). */
-const ENTRY_BYTES = 280;
+/** Sequence, length of the path, whether it is a rename's, inode number of the file, the path's bytes. */
+const ENTRY_BYTES = 384;
 const LENGTH = 4;
+const RENAMED = 6;
 const FILE = 8;
-const PARENT = 16;
-const NAME = 24;
-const NAME_MAX = ENTRY_BYTES - NAME;
+const PATH = 16;
+const NO_PATH = 0xffff;
 
 export interface ChangedFile {
-	/** The file that was changed; 0n: the name was. */
+	/** From the root, as bytes in latin1; null: not known. Without a path and a file, the whole tree has to be looked at. */
+	readonly path: string | null;
+	/** The file that was changed, which was last seen at the path; 0n: whatever is at the path. */
 	readonly file: bigint;
-	/** The directory of the name, or of the name under which the file was last seen. 0n: the name is a path from the root. */
-	readonly parent: bigint;
-	/** Empty when the name is unknown. */
-	readonly name: Buffer;
+	/** Whether a rename has changed the name: if it is a directory's, changes below it were reported by other paths. */
+	readonly isRenamed: boolean;
 }
 
 export const createChangedRing = (): SharedArrayBuffer =>
@@ -39,31 +39,29 @@ export class ChangedRing {
 		this.#longs = new BigUint64Array(buffer);
 	}
 
-	/** A name was made or removed, or leads to another file now. Any thread; never waits. */
-	noteName(parent: bigint, name: Uint8Array): void {
-		this.#note(0n, parent, name);
+	/** Something was changed, made or removed at a path from the root; null: somewhere. Any thread; never waits. */
+	noteName(path: Uint8Array | null, isRenamed = false): void {
+		this.#note(0n, path, isRenamed);
 	}
 
-	/** A file was changed; parent and name: where it was last seen. Any thread; never waits. */
-	noteFile(file: bigint, parent = 0n, name: Uint8Array = NO_NAME): void {
-		this.#note(file, parent, name);
+	/** A file was changed. Any thread; never waits. @param path where it was last seen; null: it has lost that name */
+	noteFile(file: bigint, path: Uint8Array | null): void {
+		this.#note(file, path, false);
 	}
 
-	/** Something was changed, made or removed at a path from the root. Any thread; never waits. */
-	notePath(path: Uint8Array): void {
-		// Without a name, the whole tree is looked at.
-		this.#note(0n, 0n, path.length > NAME_MAX ? NO_NAME : path);
-	}
-
-	#note(file: bigint, parent: bigint, name: Uint8Array): void {
+	#note(file: bigint, path: Uint8Array | null, isRenamed: boolean): void {
+		if (path !== null && path.length > ENTRY_BYTES - PATH) {
+			this.noteName(null);
+			return;
+		}
 		const place = Atomics.add(this.#words, HEAD, 1);
 		const at = this.#at(place);
 		// While an entry is being written, its sequence is its place; when it is complete, one more.
 		Atomics.store(this.#words, at / 4, place);
 		this.#longs[(at + FILE) / 8] = file;
-		this.#longs[(at + PARENT) / 8] = parent;
-		this.#bytes.writeUInt32LE(Math.min(name.length, NAME_MAX), at + LENGTH);
-		this.#bytes.set(name.subarray(0, NAME_MAX), at + NAME);
+		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
+		this.#bytes[at + RENAMED] = Number(isRenamed);
+		if (path !== null) this.#bytes.set(path, at + PATH);
 		Atomics.store(this.#words, at / 4, (place + 1) | 0);
 		Atomics.notify(this.#words, HEAD);
 	}
@@ -72,14 +70,9 @@ export class ChangedRing {
 		return Atomics.load(this.#words, HEAD);
 	}
 
-	/** Wakes the follower without a change. */
-	wake(): void {
-		Atomics.notify(this.#words, HEAD);
-	}
-
-	/** Follower: sleeps until there is a new entry, or for `ms`. */
-	wait(seen: number, ms: number): void {
-		Atomics.wait(this.#words, HEAD, seen, ms);
+	/** Follower: resolves when the head is no longer at that place. Does not keep the process alive. */
+	async beyond(place: number): Promise<void> {
+		await Atomics.waitAsync(this.#words, HEAD, place).value;
 	}
 
 	/**
@@ -96,13 +89,15 @@ export class ChangedRing {
 			const ahead = this.#aheadOf(place, at);
 			// Not complete yet.
 			if (ahead < 1) return {changes, next: place};
-			const length = Math.min(this.#bytes.readUInt32LE(at + LENGTH), NAME_MAX);
-			const file = this.#longs[(at + FILE) / 8]!;
-			const parent = this.#longs[(at + PARENT) / 8]!;
-			const name = Buffer.from(this.#bytes.subarray(at + NAME, at + NAME + length));
+			const length = this.#bytes.readUInt16LE(at + LENGTH);
+			const change = {
+				path: length === NO_PATH ? null : this.#bytes.toString('latin1', at + PATH, at + PATH + length),
+				file: this.#longs[(at + FILE) / 8]!,
+				isRenamed: this.#bytes[at + RENAMED] === 1,
+			};
 			// Overwritten by a later entry, perhaps while it was read.
 			if (this.#aheadOf(place, at) !== 1) return undefined;
-			changes.push({file, parent, name});
+			changes.push(change);
 		}
 		return {changes, next: (from + count) | 0};
 	}
@@ -116,5 +111,3 @@ export class ChangedRing {
 		return HEADER_WORDS * 4 + ((place >>> 0) % ENTRIES) * ENTRY_BYTES;
 	}
 }
-
-const NO_NAME = new Uint8Array(0);

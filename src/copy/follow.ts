@@ -1,499 +1,337 @@
 /**
- * Follows one generation of the mount in a thread of its own: takes over reported changes, looks at the whole tree now and then, and
- * publishes the copy.
+ * The follower keeps the copy up to date with one mount after the other: it takes over reported changes at once, and finds all others by
+ * looks at the whole tree. It runs on the main thread. A call that hangs in a lost mount holds a thread of libuv's pool, and nothing else.
  */
-import {type ChangedFile, type ChangedRing} from './changed-ring.ts';
-import {DamagedFile} from './checked-file.ts';
-import {type CopyIndex} from './copy-index.ts';
-import {freeBuffers} from './garbage.ts';
-import {type FollowerData, type FollowerReport, type Turn} from './protocol.ts';
-import {Scan, ScanEnd, tooMuchContent} from './scan.ts';
-import {type CopyStore} from './store.ts';
-import {type CopyTree, hasMoreContent, pathsOf, treeOf} from './tree.ts';
+import {setTimeout as delay} from 'node:timers/promises';
+import {LRUCache} from 'lru-cache';
+import {errnoName} from '../posix/errno.ts';
+import {close} from '../posix/files.ts';
+import {type MountedRoot} from '../posix/mount.ts';
+import {ChangedRing} from './changed-ring.ts';
+import {type ClusterPace, ScanPace} from './pace.ts';
+import {type CopyFacts, factsIn} from './record.ts';
+import {Scan, ScanEnd, type ScanOptions} from './scan.ts';
+import {openRoot} from './source.ts';
+import {CopyStore} from './store.ts';
+import {takeOver} from './take-over.ts';
 
-/** A program usually makes several changes at once; this waits for the rest of them. */
-const GATHER_MS = 20;
-/**
- * While changes go on, following takes at most one part in REST_SHARE of the time, since it reads from the servers that users need. No rest
- * is longer than REST_MAX_MS: if the quorum is lost, changes since the begin of the rest are not in the copy.
- */
-const REST_SHARE = 10;
-const REST_MAX_MS = 500;
-/**
- * Looks at the whole tree take at most one part in LOOK_SHARE of the time, those of a tree that is too large one part in TOO_LARGE_SHARE.
- */
-const LOOK_SHARE = 10;
-const TOO_LARGE_SHARE = 50;
-/** All nodes ask the same bricks: together their looks take at most this many parts in as many as there are nodes. */
-const CLUSTER_PARTS = 2;
-/** However large the tree and the cluster are, and however slow the last pass was. */
-const LOOK_REST_MAX_MS = 3_600_000;
-const PASSES_KEPT = 3;
-/** The rest after a look that has failed. */
-const RETRY_MS = 1000;
-/** The rest after a reported change that could not be read: a mount that loses one of several servers may refuse for a moment only. */
-const RETRY_TOLD_MS = 250;
-
-/** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
-export class ScanPace {
-	readonly #lookEveryMs: number;
-	/** The last passes over the whole tree, the newest last. */
-	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
-	#restUntilMs = 0;
-	#nextLookMs = 0;
-
-	/** @param lookEveryMs the shortest time between two looks at the whole tree, unless one is necessary */
-	constructor(lookEveryMs: number) {
-		this.#lookEveryMs = lookEveryMs;
-	}
-
-	/** Duration of the last pass over the whole tree. */
-	get lookMs(): number {
-		return this.#passes.at(-1)?.ms ?? 0;
-	}
-
-	/** When the next look at the whole tree is due, by performance.now(). */
-	get nextLookMs(): number {
-		return this.#nextLookMs;
-	}
-
-	get isLookDue(): boolean {
-		return performance.now() >= this.#nextLookMs;
-	}
-
-	get isResting(): boolean {
-		return performance.now() < this.#restUntilMs;
-	}
-
-	/** When a change that was just reported is to be taken over. */
-	gatheredMs(): number {
-		return Math.max(this.#restUntilMs, performance.now() + GATHER_MS);
-	}
-
-	/** @param files in the copy. Passes over less than half as many say nothing about the next one */
-	passed(ms: number, files: number): void {
-		const comparable = this.#passes.filter(pass => 2 * pass.files >= files);
-		this.#passes = [...comparable, {ms, files}].slice(-PASSES_KEPT);
-	}
-
-	rest(startMs: number): void {
-		const now = performance.now();
-		this.#restUntilMs = now + Math.min(REST_MAX_MS, (now - startMs) * (REST_SHARE - 1));
-	}
-
-	/** Another follower has looked at the whole tree. @param inMs when that one would have looked again */
-	later(inMs: number): void {
-		this.#nextLookMs = performance.now() + Math.max(this.#lookEveryMs, inMs);
-	}
-
-	/** Called after a look at the whole tree. */
-	looked({nodes, slowdown}: Pick<Turn, 'nodes' | 'slowdown'>): void {
-		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
-		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
-		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
-		const restMs = Math.min(LOOK_REST_MAX_MS, Math.max(this.#lookEveryMs, passMs * share) * slowdown);
-		this.#nextLookMs = performance.now() + restMs;
-	}
-
-	/** The tree is too large. Each look reads up to the limit, so it is not repeated sooner than one that succeeds. */
-	tooLarge(startMs: number): void {
-		const now = performance.now();
-		this.#nextLookMs = Math.max(
-			this.#nextLookMs,
-			now + this.#lookEveryMs + (now - startMs) * TOO_LARGE_SHARE,
-		);
-	}
-
-	failed(): void {
-		const now = performance.now();
-		this.#nextLookMs = this.isLookDue ? now + RETRY_MS : Math.min(this.#nextLookMs, now + RETRY_MS);
-		this.#restUntilMs = now + RETRY_TOLD_MS;
-	}
-
-	/** Makes the next look at the whole tree come right after the present rest. */
-	soon(): void {
-		this.#nextLookMs = this.isLookDue ? this.#restUntilMs : Math.min(this.#nextLookMs, this.#restUntilMs);
-	}
-}
-
-interface DrainedChanges {
-	/** Whether a reported place is missing in the tree, or a file was not found: then the whole tree has to be looked at. */
-	readonly unknown: boolean;
-	/** Changed files that were found under none of their known names. */
-	readonly sought: readonly bigint[];
-}
-
-/**
- * Takes over reported changes: looks at each place, and updates the tree.
- * @param nameless files that a look at the whole tree has not found either
- * @throws ScanEnd
- */
-const takeOver = (
-	scan: Scan,
-	tree: CopyTree,
-	changed: readonly ChangedFile[],
-	nameless: ReadonlySet<bigint>,
-): DrainedChanges => {
-	/** The result of the look at each path. */
-	const found = new Map<string, bigint | 'nothing' | 'unknown place'>();
-	/** Paths at which this node has made or removed a name. If a file is gone from there, its new name was reported, too. */
-	const named = new Set<string>();
-	const sought: bigint[] = [];
-	let unknown = false;
-	// A file that was made and written to is reported by its name and by its number, but read once.
-	const look = (path: readonly string[]): bigint | 'nothing' | 'unknown place' => {
-		const key = path.join('/');
-		const at = found.get(key) ?? scan.one(tree, path);
-		found.set(key, at);
-		return at;
-	};
-	/** Another node may have changed something in a directory that a third one has made, which is reported later. */
-	const lookFrom = (path: readonly string[]): bigint | 'nothing' | 'unknown place' => {
-		const at = look(path);
-		return at === 'unknown place' && path.length > 1 ? lookFrom(path.slice(0, -1)) : at;
-	};
-	for (const {file, parent, name} of distinct(changed)) {
-		if (parent === 0n && name.length > 0) {
-			if (lookFrom(name.toString('latin1').split('/')) === 'unknown place') unknown = true;
-			continue;
-		}
-		const told =
-			name.length === 0 ? [] : pathsOf(tree, parent).map(path => [...path, name.toString('latin1')]);
-		if (file === 0n) {
-			for (const path of told) named.add(path.join('/'));
-			if (told.length === 0 || told.map(look).includes('unknown place')) unknown = true;
-			continue;
-		}
-		// Under all its names, since another node may have moved it meanwhile.
-		const known = pathsOf(tree, file).map(look);
-		if (known.includes(file) || told.map(look).includes(file) || nameless.has(file)) continue;
-		const removedHere = name.length === 0 || told.some(path => named.has(path.join('/')));
-		if (removedHere && known.length === 0) continue;
-		sought.push(file);
-	}
-	return {unknown: unknown || sought.length > 0, sought};
-};
-
-/** Each change once, names before files, so that a file is known when it is reported by its number. */
-const distinct = (changed: readonly ChangedFile[]): readonly ChangedFile[] => {
-	const byKey = new Map(
-		changed.map(each => [`${each.file}/${each.parent}/${each.name.toString('latin1')}`, each]),
-	);
-	return [...byKey.values()].sort((a, b) => Number(a.file !== 0n) - Number(b.file !== 0n));
-};
-
-/** A copy is on the disk after this time at the latest, and so survives a power failure. */
+/** A change is on the disk after this time at the latest, and so survives a power failure. */
 const DURABLE_AFTER_MS = 2000;
-/** A tree that changes during this many looks is published anyway: each file is complete, but not all are as of one moment. */
-const LOOKS_MAX = 3;
+/** A tree that changes during this many passes is left as it is: each file is complete, but not all are as of one moment. */
+const PASSES_MAX = 3;
 /** How often the time of the last look is written to the disk while nothing changes. After a restart, the copy may seem older by this. */
 const TIME_WRITTEN_EVERY_MS = 600_000;
-/** How many files without a name are remembered. A further one causes a look at the whole tree when it is written to. */
-const NAMELESS_MAX = 4096;
-const NAMES_BETWEEN_FREES = 500;
+/** A change of the server set takes less. */
+const GOES_ON_WITHIN_MS = 30_000;
+/** Directories, and files with several names or none, whose paths are remembered. For a further one more is read from the mount. */
+const KNOWN_MAX = 8192;
 
-type Done = 'full' | 'partly' | 'unread' | 'unknown place';
+export interface CopyFollowerOptions {
+	/** Where the copy is kept: made 0700. */
+	readonly directory: string;
+	readonly limitBytes: number;
+	/** How often the whole tree is looked at, at most, to find unreported changes. */
+	readonly lookEveryMs: number;
+	/** The ring in which the serving threads report changes. */
+	readonly ring: SharedArrayBuffer;
+	/** Called with a sentence for the log when the copy can't be written. */
+	readonly onProblem: (problem: string) => void;
+}
+
+/** The mount that is followed. */
+interface FollowedMount {
+	readonly root: MountedRoot;
+	readonly filesystem: string;
+}
 
 /**
- * Keeps the copy up to date with one generation: takes over this node's changes at once, and finds all others by looks at the whole tree.
+ * Whether the next mount can be followed without a look at the whole tree. In a large cluster looks are rare, so an old one may not be
+ * overdue. Pure; times in ms since 1970.
  */
-export class Follow {
-	readonly #data: FollowerData;
+export const goesOn = (checkedMs: number, lookDueMs: number, nowMs: number): boolean =>
+	nowMs <= Math.max(checkedMs + GOES_ON_WITHIN_MS, lookDueMs);
+
+export class CopyFollower {
+	readonly #o: CopyFollowerOptions;
 	readonly #store: CopyStore;
 	readonly #ring: ChangedRing;
-	readonly #turn: Turn;
-	readonly #report: (report: FollowerReport) => void;
-	#index: CopyIndex | undefined;
-	/** The copy with which the look that is under way compares the whole tree. */
-	#compared: CopyIndex | undefined;
-	#problem: string | undefined;
-	#unreadable = 0;
 	readonly #pace: ScanPace;
-	/** Changed files that were not found, and those of them that the last look at the whole tree has not found either. */
-	#sought: bigint[] = [];
-	#nameless: ReadonlySet<bigint> = new Set();
-	#checkedMs = 0;
-	#quiet = false;
-	/** The place in the ring up to which reports were handled. */
-	#seen = 0;
-	/** Whether a handled change is missing in the copy, and will not be reported again. */
-	#behind = true;
+	readonly #known = new LRUCache<bigint, readonly string[]>({max: KNOWN_MAX});
+	#mount: FollowedMount | undefined;
+	#facts: CopyFacts | undefined;
+	/** The facts that are on the disk. */
+	#written: CopyFacts | undefined;
+	#syncTimer: NodeJS.Timeout | undefined;
+	/** Whether a look has checked all contents since the start. */
+	#isVerified = false;
+	/** The place in the ring up to which reports were handled, and that up to which all are in the copy. */
+	#seen: number;
 	#taken: number | undefined;
-	/** When the newest copy has to be synced to the disk, by performance.now(). */
-	#durableAtMs = Number.POSITIVE_INFINITY;
+	/** Whether a handled change is missing in the copy, and how often one was. Only a look at the whole tree brings it. */
+	#isBehind = true;
+	#misses = 0;
+	/** Whether a change was reported, since the last pass began, that is not where the report says. */
+	#isSought = false;
+	/** Places in the ring: after the last change by users of this node, and after the last one by others. */
+	#ownUpTo = 0;
+	#othersUpTo = 0;
+	/** Ends the wait for a report. */
+	#wake = (): void => undefined;
+	#isListening = false;
+	/** Why the copy is not renewed, in words. */
+	problem: string | undefined;
+	/** Files that the last look could not read. */
+	unreadable = 0;
+	cluster: ClusterPace = {nodes: 0, slowdown: 1};
+	/** While the overlay reads the copy, it does not change: the kernel would cut a new content at the length of the old one. */
+	isServed = false;
 
-	constructor(
-		data: FollowerData,
-		store: CopyStore,
-		ring: ChangedRing,
-		turn: Turn,
-		report: (report: FollowerReport) => void,
-	) {
-		this.#data = data;
-		this.#store = store;
-		this.#ring = ring;
-		this.#turn = turn;
-		this.#report = report;
-		this.#pace = new ScanPace(data.lookEveryMs);
+	constructor(options: CopyFollowerOptions) {
+		this.#o = options;
+		this.#store = new CopyStore(options.directory);
+		this.#ring = new ChangedRing(options.ring);
+		this.#pace = new ScanPace(options.lookEveryMs);
+		this.#seen = this.#ring.head;
+		this.#facts = this.#written = factsIn(options.directory);
+		this.#store.files = this.#facts?.files ?? 0;
+		this.#store.bytes = this.#facts?.bytes ?? 0;
 	}
 
-	/** Runs until another follower takes over. */
-	run(): void {
-		const opened = this.#turn.write(this.#data.follower, () => this.#store.open());
-		if (opened === undefined) return;
-		this.#index = opened.value;
-		this.#checkedMs = this.#base?.facts.checkedMs ?? 0;
-		this.#goOn();
-		this.#tell();
-		if (this.#data.root !== undefined) {
-			this.#follow();
-			this.#makeDurable();
-		}
-		this.#index?.close();
+	/** The facts of the copy, if it is of that filesystem. */
+	copyOf(filesystem: string): CopyFacts | undefined {
+		return this.#facts?.filesystem === filesystem ? this.#facts : undefined;
 	}
 
-	/** The newest copy, if it is of this filesystem: inode numbers of another one mean other files. */
-	get #base(): CopyIndex | undefined {
-		return this.#index?.facts.filesystem === this.#data.filesystem ? this.#index : undefined;
+	/** Duration of the last pass over the whole tree, in ms. */
+	get lookMs(): number {
+		return Math.round(this.#pace.lookMs);
+	}
+
+	/** Whether the copy has all changes by users of this node. */
+	get isComplete(): boolean {
+		const {head} = this.#ring;
+		const taken = this.#taken;
+		return taken !== undefined && ((taken - (head === this.#othersUpTo ? this.#ownUpTo : head)) | 0) >= 0;
+	}
+
+	/** Reports changes by users of other nodes; the arguments of `ChangedRing.noteName` for each. */
+	changedElsewhere(changes: ReadonlyArray<Readonly<Parameters<ChangedRing['noteName']>>>): void {
+		const before = this.#ring.head;
+		if (before !== this.#othersUpTo) this.#ownUpTo = before;
+		for (const change of changes) this.#ring.noteName(...change);
+		this.#othersUpTo = this.#ring.head;
+		// The serving threads have reported something in between.
+		if (this.#othersUpTo !== ((before + changes.length) | 0)) this.#ownUpTo = this.#othersUpTo;
 	}
 
 	/**
-	 * Continues where the previous follower has stopped. Otherwise each node would look at the whole tree just while the server set is
-	 * changed.
+	 * Follows this mount from now on, and no other. It goes on where it was if it can: otherwise each node would look at the whole tree just
+	 * while the server set is changed.
 	 */
-	#goOn(): void {
-		const {before} = this.#data;
-		this.#seen = this.#ring.head;
-		if (before === undefined || this.#base === undefined) return;
-		this.#seen = before.taken;
-		this.#taken = before.taken;
-		this.#behind = false;
-		this.#checkedMs = Math.max(this.#checkedMs, before.checkedMs);
-		this.#pace.later(before.lookDueMs - Date.now());
+	follow(root: MountedRoot, filesystem: string): void {
+		const copy = this.copyOf(filesystem);
+		const lookDueMs = Date.now() + this.#pace.nextLookMs - performance.now();
+		if (copy === undefined || !goesOn(copy.checkedMs, lookDueMs, Date.now())) this.#taken = undefined;
+		this.#isBehind ||= this.#taken === undefined;
+		if (this.#isBehind) this.#pace.atOnce();
+		else this.#pace.later();
+		this.#mount = {root: {path: root.path, connection: root.connection}, filesystem};
+		this.#wake();
+		void this.#run(this.#mount);
 	}
 
-	#follow(): void {
-		while (this.#live()) {
-			if (performance.now() >= this.#durableAtMs) this.#makeDurable();
-			if (!this.#pace.isLookDue && this.#ring.head === this.#seen) {
-				const untilMs = Math.min(this.#pace.nextLookMs, this.#durableAtMs);
-				this.#ring.wait(this.#seen, Math.max(1, untilMs - performance.now()));
+	/** Stops following, and syncs the copy. A call that hangs in the mount is left behind. */
+	async stop(): Promise<void> {
+		this.#mount = undefined;
+		this.#wake();
+		if (this.#syncTimer !== undefined) await this.#sync();
+	}
+
+	async #run(mount: FollowedMount): Promise<void> {
+		const pace = this.#pace;
+		while (this.#mount === mount) {
+			if (!pace.isLookDue && this.#ring.head === this.#seen) {
+				await this.#untilReport(pace.nextLookMs - performance.now());
 				continue;
 			}
-			if (!this.#pace.isLookDue) this.#rest(this.#pace.gatheredMs());
-			// Checked after the rest: while changes go on, a due look would otherwise never happen.
-			const due = this.#pace.isLookDue;
+			if (!pace.isLookDue) await delay(pace.gatheredMs() - performance.now(), undefined, {ref: false});
 			const start = performance.now();
-			const done = this.#guarded(() => (due ? this.#lookAtAll() : this.#lookAtTold()));
-			this.#pace.rest(start);
-			if (done === 'full') this.#pace.looked(this.#turn);
-			else if (done === 'too large') this.#pace.tooLarge(start);
-			else if (done === 'failed') this.#pace.failed();
-			// The copy does not know the place of a change, so the whole tree is looked at, unless that is known to fail.
-			else if (done === 'unknown place' && this.#problem === undefined) this.#pace.soon();
-			this.#tell();
-		}
-	}
-
-	/**
-	 * The reports up to that place were handled.
-	 * @param whole whether all of them are in the copy; the next look at the whole tree brings the rest
-	 */
-	#dealtWith(upTo: number, whole: boolean): void {
-		this.#seen = upTo;
-		if (!whole) this.#behind = true;
-		if (!this.#behind) this.#taken = upTo;
-	}
-
-	/** Sleeps through new reports, unless another follower takes over. */
-	#rest(untilMs: number): void {
-		for (;;) {
-			const ms = untilMs - performance.now();
-			if (ms <= 0 || !this.#live()) return;
-			this.#ring.wait(this.#ring.head, ms);
-		}
-	}
-
-	#makeDurable(): void {
-		this.#durableAtMs = Number.POSITIVE_INFINITY;
-		this.#turn.write(this.#data.follower, () => this.#store.makeDurable());
-	}
-
-	#live(): boolean {
-		return this.#turn.isOf(this.#data.follower);
-	}
-
-	/** Called after each piece of work. */
-	#tell(): void {
-		const index = this.#index;
-		const {filesystem} = index?.facts ?? {filesystem: ''};
-		this.#report({
-			follower: this.#data.follower,
-			copy:
-				index === undefined
-					? undefined
-					: {
-							serial: this.#store.serial,
-							filesystem,
-							checkedMs: Math.max(index.facts.checkedMs, this.#checkedMs),
-							updatedMs: index.facts.updatedMs,
-							quiet: index.facts.quiet,
-							files: index.files,
-							bytes: index.contentBytes,
-						},
-			problem: this.#problem,
-			unreadable: this.#unreadable,
-			lookMs: Math.round(this.#pace.lookMs),
-			lookDueMs: Date.now() + Math.round(this.#pace.nextLookMs - performance.now()),
-			taken: this.#taken,
-		});
-		freeBuffers();
-	}
-
-	#guarded(look: () => Done): Done | 'failed' | 'too large' {
-		try {
-			return look();
-		} catch (error) {
-			const tooLarge = error instanceof ScanEnd && error.why === 'too large';
-			if (!(error instanceof ScanEnd)) this.#problem = error instanceof Error ? error.message : String(error);
-			else if (tooLarge) this.#problem = error.message;
-			if (error instanceof DamagedFile) this.#beginAnew();
-			// A tree that was too large would be too large again. After any other failure, the changes are still to be taken over.
-			if (tooLarge) this.#dealtWith(this.#ring.head, false);
-			// The loop watches the mount, and reports its loss.
-			if (this.#live()) this.#turn.write(this.#data.follower, () => this.#store.forget());
-			return tooLarge ? 'too large' : 'failed';
-		}
-	}
-
-	/** Gives up the newest copy: the next report names none, and the next look reads all files. */
-	#beginAnew(): void {
-		this.#index?.close();
-		this.#index = undefined;
-	}
-
-	/** @param live whether to go on; called for each name */
-	#withScan<T>(use: (scan: Scan) => T, live = () => this.#live()): T {
-		const scan = new Scan({
-			root: this.#data.root!,
-			limitBytes: this.#data.limitBytes,
-			append: bytes => this.#write(() => this.#store.append(bytes)),
-			live,
-			spill: tree => this.#write(() => this.#store.spill(tree)),
-		});
-		try {
-			return use(scan);
-		} finally {
-			scan.close();
-		}
-	}
-
-	/** @throws ScanEnd when another follower has taken over */
-	#write<T>(section: () => T): T {
-		const done = this.#turn.write(this.#data.follower, section);
-		if (done === undefined) throw new ScanEnd('stopped', 'another generation is followed');
-		return done.value;
-	}
-
-	/** @param looking whether bytes were added that are not part of the tree yet, and must stay where they are */
-	#publish(tree: CopyTree, looking = false): void {
-		const before = this.#index;
-		const facts = {
-			checkedMs: this.#checkedMs,
-			updatedMs: Date.now(),
-			quiet: this.#quiet,
-			filesystem: this.#data.filesystem,
-		};
-		this.#index = this.#write(() => this.#store.publish(tree, facts, this.#turn.served, !looking));
-		if (before !== this.#compared) before?.close();
-		this.#durableAtMs = Math.min(this.#durableAtMs, performance.now() + DURABLE_AFTER_MS);
-	}
-
-	/** Repeats the look while something changes, so that the copy is as of one moment. */
-	#lookAtAll(): 'full' | 'unknown place' {
-		const from = this.#ring.head;
-		let names = 0;
-		const live = (): boolean => {
-			this.#takeOverMeanwhile();
-			if (++names % NAMES_BETWEEN_FREES === 0) freeBuffers();
-			return this.#live();
-		};
-		const compared = (this.#compared = this.#base);
-		const look = (scan: Scan): 'full' | 'unknown place' => {
-			let before = compared && treeOf(compared);
-			let changes = 0;
-			for (let looks = 1; ; looks++) {
-				const checkedMs = Date.now();
-				const start = performance.now();
-				const tree = scan.all(before);
-				this.#pace.passed(performance.now() - start, this.#base?.files ?? 0);
-				this.#unreadable = scan.unreadable;
-				before = tree;
-				changes += scan.changes;
-				if (scan.changes > 0 && looks < LOOKS_MAX) continue;
-				this.#checkedMs = checkedMs;
-				this.#quiet = scan.changes === 0;
-				const missing = [...this.#nameless, ...this.#sought].filter(ino => !scan.hasFound(ino));
-				this.#nameless = new Set(missing.slice(-NAMELESS_MAX));
-				this.#sought = [];
-				// Changes reported meanwhile may be newer than what the look has seen.
-				const told = this.#ring.takeFrom(from);
-				const taken =
-					told !== undefined && told.changes.length > 0 ? this.#takeInto(tree, told.changes) : undefined;
-				if (changes > 0 || taken !== undefined || this.#isToBeWritten()) this.#publish(tree);
-				// Only now: a single file may have fitted while the whole tree was too large.
-				this.#problem = undefined;
-				this.#behind = false;
-				this.#dealtWith(told?.next ?? from, taken !== 'unread' && taken !== 'unknown place');
-				return taken === 'unknown place' ? taken : 'full';
+			try {
+				// Checked after the rest: while changes go on, a due look would otherwise never happen.
+				await (pace.isLookDue ? this.#lookAtAll(mount) : this.#lookAtReported(mount));
+			} catch (error) {
+				if (this.#mount === mount) this.#failed(error, start);
 			}
-		};
-		try {
-			return this.#withScan(look, live);
-		} finally {
-			this.#compared = undefined;
-			if (compared !== this.#index) compared?.close();
 		}
 	}
 
-	/** A look at the whole tree may take long. Changes reported meanwhile go into the present copy. */
-	#takeOverMeanwhile(): void {
-		if (this.#ring.head === this.#seen || this.#pace.isResting || this.#base === undefined) return;
-		const start = performance.now();
-		if (this.#lookAtTold(true) !== 'unknown place') this.#tell();
-		this.#pace.rest(start);
-	}
-
-	/** Whether the newest index is out of date although the tree has not changed. */
-	#isToBeWritten(): boolean {
-		const facts = this.#index?.facts;
-		if (facts === undefined || facts.filesystem !== this.#data.filesystem) return true;
-		return facts.quiet !== this.#quiet || this.#checkedMs - facts.checkedMs > TIME_WRITTEN_EVERY_MS;
-	}
-
-	#lookAtTold(looking = false): 'partly' | 'unread' | 'unknown place' {
-		const told = this.#ring.takeFrom(this.#seen);
-		const base = this.#base;
-		if (told === undefined || base === undefined) {
-			this.#dealtWith(this.#ring.head, false);
-			return 'unknown place';
-		}
-		const tree = treeOf(base);
-		const done = this.#takeInto(tree, told.changes);
-		// Changes of other nodes during that time are not in it.
-		this.#quiet = false;
-		this.#publish(tree, looking);
-		this.#dealtWith(told.next, done === 'partly');
-		return done;
-	}
-
-	#takeInto(tree: CopyTree, changed: readonly ChangedFile[]): 'partly' | 'unread' | 'unknown place' {
-		return this.#withScan(scan => {
-			const {unknown, sought} = takeOver(scan, tree, changed, this.#nameless);
-			this.#sought.push(...sought);
-			if (hasMoreContent(tree, this.#data.limitBytes)) throw tooMuchContent(this.#data.limitBytes);
-			if (unknown) return 'unknown place';
-			return scan.unreadable + scan.unsettled > 0 ? 'unread' : 'partly';
+	async #untilReport(limitMs: number): Promise<void> {
+		// One wait in the ring at a time: it can't be called off.
+		if (!this.#isListening)
+			void this.#ring.beyond(this.#seen).then(() => {
+				this.#isListening = false;
+				this.#wake();
+			});
+		this.#isListening = true;
+		let timer: NodeJS.Timeout | undefined;
+		await new Promise<void>(resolve => {
+			this.#wake = resolve;
+			timer = setTimeout(resolve, Math.max(1, limitMs)).unref();
 		});
+		clearTimeout(timer);
+	}
+
+	#failed(error: unknown, startMs: number): void {
+		this.#pace.rest(startMs);
+		if (error instanceof ScanEnd && error.why === 'too large') {
+			this.problem = error.message;
+			// A tree that was too large would be too large again. After any other failure, the changes are still to be taken over.
+			this.#handled(this.#ring.head, false);
+			this.#pace.tooLarge(startMs);
+			return;
+		}
+		this.#pace.failed();
+		// The loop watches the mount, and reports its loss.
+		if (!(error instanceof ScanEnd)) this.#notWritten(error);
+	}
+
+	#notWritten(error: unknown): void {
+		// Without the file's name, which is another one at each try.
+		const {code, message} = error as NodeJS.ErrnoException;
+		const why = code === 'EOPNOTSUPP' ? 'its filesystem has no extended attributes' : (code ?? message);
+		const problem = `${this.#o.directory} can't be written: ${why}`;
+		if (problem !== this.problem) this.#o.onProblem(`the copy is not followed: ${problem}`);
+		this.problem = problem;
+	}
+
+	/** The reports up to that place were handled. @param isWhole whether all of them are in the copy */
+	#handled(upTo: number, isWhole: boolean): void {
+		this.#seen = upTo;
+		if (!isWhole) {
+			this.#isBehind = true;
+			this.#misses++;
+		}
+		if (!this.#isBehind) this.#taken = upTo;
+	}
+
+	/** Runs a scan of the mount. What it has changed counts, however it ends. @throws as `Scan`, also if another mount is followed by then */
+	async #scan<T>(
+		mount: FollowedMount,
+		use: (scan: Scan) => Promise<T>,
+		more: Pick<ScanOptions, 'between' | 'verifies'> = {},
+	): Promise<T> {
+		const mayGoOn = (): boolean => this.#mount === mount && !this.isServed;
+		if (!mayGoOn()) throw new ScanEnd('stopped', 'the copy is read, or follows another mount');
+		const root = await openRoot(mount.root);
+		if (root < 0) throw new ScanEnd('lost', `${mount.root.path}: ${errnoName(root)}`);
+		const {limitBytes} = this.#o;
+		const scan = new Scan({root, store: this.#store, limitBytes, known: this.#known, mayGoOn, ...more});
+		let result: T;
+		try {
+			result = await use(scan);
+		} finally {
+			close(root);
+			if (scan.changes > 0 && this.#mount === mount)
+				this.#update(mount, {updatedMs: Date.now(), quiet: false});
+		}
+		if (this.#mount !== mount) throw new ScanEnd('stopped', 'another mount is followed');
+		return result;
+	}
+
+	#update({filesystem}: FollowedMount, changed: Partial<CopyFacts>): void {
+		const before = this.copyOf(filesystem);
+		if (before === undefined) return;
+		const facts = (this.#facts = {...before, files: this.#store.files, bytes: this.#store.bytes, ...changed});
+		const written = this.#written;
+		const isAsWritten =
+			written?.updatedMs === facts.updatedMs &&
+			written.quiet === facts.quiet &&
+			facts.checkedMs - written.checkedMs <= TIME_WRITTEN_EVERY_MS;
+		if (!isAsWritten) this.#syncTimer ??= setTimeout(() => void this.#sync(), DURABLE_AFTER_MS).unref();
+	}
+
+	async #sync(): Promise<void> {
+		clearTimeout(this.#syncTimer);
+		this.#syncTimer = undefined;
+		const facts = this.#facts!;
+		try {
+			await this.#store.sync(facts);
+			this.#written = facts;
+		} catch (error) {
+			this.#notWritten(error);
+		}
+	}
+
+	/** Repeats the pass while something changes, so that the copy is as of one moment. */
+	async #lookAtAll(mount: FollowedMount): Promise<void> {
+		const startMs = performance.now();
+		await this.#store.prepare();
+		// Somebody may have removed it.
+		if (factsIn(this.#o.directory) === undefined) this.#facts = undefined;
+		for (let passes = 1, isQuiet = false; !isQuiet && passes <= PASSES_MAX; passes++) {
+			const [from, misses] = [this.#ring.head, this.#misses];
+			this.#isSought = false;
+			isQuiet = await this.#pass(mount);
+			// Only now: a single file may have fitted while the whole tree was too large.
+			this.problem = undefined;
+			this.#isBehind &&= misses !== this.#misses;
+			// The pass has seen all that was reported before it.
+			this.#handled(((from - this.#seen) | 0) > 0 ? from : this.#seen, true);
+		}
+		this.#pace.rest(startMs);
+		this.#pace.looked(this.cluster);
+		this.#seek();
+	}
+
+	/** A look at the whole tree finds a change whose place is not known, unless that look is known to fail. */
+	#seek(): void {
+		if (this.#isSought && this.problem === undefined) this.#pace.soon();
+	}
+
+	/** One pass over the whole tree. @returns whether it found no change */
+	async #pass(mount: FollowedMount): Promise<boolean> {
+		const {filesystem} = mount;
+		const [checkedMs, startMs] = [Date.now(), performance.now()];
+		const before = this.copyOf(filesystem);
+		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
+		// A pass may take long. Changes reported meanwhile don't wait for its end.
+		const between = async (): Promise<void> => {
+			if (this.#ring.head !== this.#seen && !this.#pace.isResting) await this.#lookAtReported(mount);
+		};
+		const scan = await this.#scan(
+			mount,
+			async each => {
+				await (before === undefined ? each.first(first) : each.all());
+				return each;
+			},
+			{between, verifies: !this.#isVerified},
+		);
+		const {files, bytes, changes, unreadable} = scan;
+		// A process that was killed may have written other counts than its files have.
+		if (before === undefined || (this.#facts === before && unreadable === 0))
+			Object.assign(this.#store, {files, bytes});
+		if (before === undefined) this.#facts = this.#written = {...first, files, bytes};
+		this.#pace.passed(performance.now() - startMs, this.#store.files);
+		this.#isVerified = true;
+		this.unreadable = unreadable;
+		this.#update(mount, {checkedMs, quiet: changes === 0 && this.#facts === before});
+		return changes === 0;
+	}
+
+	async #lookAtReported(mount: FollowedMount): Promise<void> {
+		const startMs = performance.now();
+		const reported = this.copyOf(mount.filesystem) && this.#ring.takeFrom(this.#seen);
+		const next = reported?.next ?? this.#ring.head;
+		const later = () => this.#ring.takeFrom(next)?.changes ?? [];
+		let [isFound, isRead] = [false, false];
+		if (reported !== undefined)
+			await this.#scan(mount, async scan => {
+				isFound = await takeOver(scan, this.#known, reported.changes, later);
+				isRead = isFound && scan.unreadable + scan.unsettled === 0;
+			});
+		this.#handled(next, isRead);
+		this.#isSought ||= !isFound;
+		this.#pace.rest(startMs);
+		this.#seek();
 	}
 }

@@ -4,7 +4,8 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {Copies} from './copies.ts';
+import {CopyFollower} from './follow.ts';
+import {type CopyFacts} from './record.ts';
 
 /** Clocks of nodes may be 30 s apart. */
 const RECENT_MS = 60_000;
@@ -16,8 +17,6 @@ const LOOK_EVERY_MS = 10_000;
 
 /** The state of this node's verified copy. */
 export interface CopiesSeen {
-	/** Whether the copy on the disk was verified since the start. Before that there is none, and there may be one soon. */
-	readonly isChecked: boolean;
 	/** Undefined: there is none of this filesystem. */
 	readonly copy: {readonly checkedMs: number} | undefined;
 	/** Why the copy is not renewed. */
@@ -29,7 +28,7 @@ export interface CopiesSeen {
 /** Described in src/overlay/overlay.ts. */
 interface CopyOverlay {
 	readonly changed: SharedArrayBuffer;
-	serveCopy(serial: number): boolean;
+	serveCopy(): boolean;
 	serveMount(): void;
 }
 
@@ -45,51 +44,37 @@ export interface KeptCopiesOptions {
 	readonly directory: string;
 	readonly limitBytes: number;
 	readonly onProblem: (problem: string) => void;
-	/** Called when the copy on the disk has been verified, or can't be. */
-	readonly onChecked: () => void;
 }
 
 export class KeptCopies {
-	readonly #copies: Copies;
+	readonly #follower: CopyFollower;
 	readonly #overlay: CopyOverlay;
 	readonly #node: () => ClusterNode;
-	#isChecked = false;
 	#followed = 0;
-	#served = 0;
 
 	constructor(options: KeptCopiesOptions, overlay: CopyOverlay, node: () => ClusterNode) {
-		this.#copies = new Copies({...options, lookEveryMs: LOOK_EVERY_MS, ring: overlay.changed});
+		this.#follower = new CopyFollower({...options, lookEveryMs: LOOK_EVERY_MS, ring: overlay.changed});
 		this.#overlay = overlay;
 		this.#node = node;
-		void this.#copies.follow(undefined, '').then(() => {
-			this.#isChecked = true;
-			options.onChecked();
-		});
 	}
 
 	seen(): CopiesSeen {
-		const copy = this.#newest();
+		const copy = this.#facts();
 		return {
-			isChecked: this.#isChecked,
 			copy: copy === undefined ? undefined : {checkedMs: copy.checkedMs},
-			problem: this.#copies.state.problem,
-			complete: this.#copies.isComplete,
+			problem: this.#follower.problem,
+			complete: this.#follower.isComplete,
 		};
 	}
 
 	serve(): void {
-		// A copy that is being served is not replaced: while it is served, nothing newer can be read.
-		const serial = this.#served === 0 ? this.#newest()?.serial : this.#served;
-		if (serial === undefined) return;
-		this.#copies.served(serial);
-		this.#served = this.#overlay.serveCopy(serial) ? serial : 0;
+		if (this.#facts() !== undefined) this.#follower.isServed = this.#overlay.serveCopy();
 	}
 
 	serveMount(): void {
-		if (this.#served === 0) return;
-		this.#served = 0;
+		if (!this.#follower.isServed) return;
 		this.#overlay.serveMount();
-		this.#copies.served(0);
+		this.#follower.isServed = false;
 	}
 
 	/**
@@ -98,33 +83,36 @@ export class KeptCopies {
 	 */
 	learn(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
-		const paths = records
+		const changes = records
 			.filter(({errno, timeMs}) => errno === 0 && timeMs > sinceMs)
-			.flatMap(({path, to}) => [path, to])
-			.filter(path => path !== null);
-		this.#copies.changedElsewhere(paths);
+			.flatMap(({path, to, operation}) =>
+				[path, to]
+					.filter(each => each !== null)
+					.map(each => [each, operation === 'rename' || operation === 'exchange'] as const),
+			);
+		this.#follower.changedElsewhere(changes);
 	}
 
 	/** Records of another node are missing: the whole tree is looked at. */
 	missed(): void {
-		this.#copies.changedElsewhere([new Uint8Array()]);
+		this.#follower.changedElsewhere([[null]]);
 	}
 
 	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */
 	turn(agreed: boolean, nodes: number): void {
-		this.#copies.pace(nodes, this.#node().paceOf(1));
+		this.#follower.cluster = {nodes, slowdown: this.#node().paceOf(1)};
 		const {current, state} = this.#node();
 		if (!agreed || current?.set === undefined || state === undefined) return;
 		if (current.generation === this.#followed) return;
 		this.#followed = current.generation;
-		void this.#copies.follow(current, state.filesystemId);
+		this.#follower.follow(current, state.filesystemId);
 	}
 
 	report(nowMs = Date.now()): StatusReport['copy'] {
-		const {problem, unreadable, lookMs} = this.#copies.state;
-		const copy = this.#newest();
+		const {problem, unreadable, lookMs} = this.#follower;
+		const copy = this.#facts();
 		return {
-			serving: this.#served !== 0,
+			serving: this.#follower.isServed,
 			checkedAt: copy === undefined ? null : new Date(copy.checkedMs).toISOString(),
 			updatedAt: copy === undefined ? null : new Date(copy.updatedMs).toISOString(),
 			ageSeconds: copy === undefined ? null : Math.max(0, Math.round((nowMs - copy.checkedMs) / 1000)),
@@ -138,11 +126,11 @@ export class KeptCopies {
 	}
 
 	async stop(): Promise<void> {
-		await this.#copies.stop();
+		await this.#follower.stop();
 	}
 
-	#newest(): ReturnType<Copies['newestOf']> {
+	#facts(): CopyFacts | undefined {
 		const filesystem = this.#node().state?.filesystemId;
-		return filesystem === undefined ? undefined : this.#copies.newestOf(filesystem);
+		return filesystem === undefined ? undefined : this.#follower.copyOf(filesystem);
 	}
 }

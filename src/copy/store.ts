@@ -1,255 +1,265 @@
 /**
- * The files of the copy: `index-N`, replaced as a whole by `index-N+1`, and `pack-N` with the contents, which only grows. After a power
- * failure, checksums show which of the newest files are complete. The last copy that was synced to the disk stays until a newer one was.
+ * The copy on this node's disk: `tree/` has the names and contents of the filesystem, as directories and regular files for root alone.
+ * Whatever is new is made beside it, synced, and renamed into its place. So after a power failure each name has its old file or its new
+ * one. Calls fail by throwing system errors; names and paths are bytes in latin1. (ADR-0025)
  */
+import {randomBytes} from 'node:crypto';
 import * as fs from 'node:fs';
-import {join} from 'node:path';
+import {mkdir, readdir, rmdir, unlink} from 'node:fs/promises';
+import {promisify} from 'node:util';
 import {crc32} from 'node:zlib';
-import {CopyIndex, HEADER, HEADER_BYTES, type IndexFacts} from './copy-index.ts';
-import {type Content} from './node.ts';
-import {type CopyTree, Reachable} from './tree.ts';
-import {writeAt, writeIndex} from './write-index.ts';
+import {fsync, open, openBeneath, orNull, orThrow, readInto} from '../backing/files.ts';
+import {ERRNO, isCode} from '../posix/errno.ts';
+import {close, O} from '../posix/files.ts';
+import {AT_FDCWD} from '../posix/libc.ts';
+import * as pooled from '../posix/pooled.ts';
+import {fsetxattr} from '../posix/xattr.ts';
+import {
+	type CopyFacts,
+	decodeFileRecord,
+	encodeFacts,
+	encodeFileRecord,
+	FACTS,
+	factsIn,
+	type FileRecord,
+	RECORD,
+	sizeOf,
+	TREE,
+	TYPE,
+	typeOf,
+} from './record.ts';
+import {attributesAt, bytesOf, openAt, pathIn} from './source.ts';
 
-export const indexPath = (directory: string, serial: number): string => join(directory, `index-${serial}`);
-export const packPath = (directory: string, pack: number): string => join(directory, `pack-${pack}`);
+const write = promisify(fs.write);
+const ftruncate = promisify(fs.ftruncate);
 
-/** Older indexes that are kept, since a reader may be about to open one. */
-const KEPT = 2;
-/** A pack is rewritten when this much of it is no longer used. */
-const GARBAGE_MIN = 16 << 20;
-const CHUNK = 1 << 20;
+const PIECE_BYTES = 1 << 18;
+/** Every filesystem with extended attributes takes a record of this size; ext4 has one block for those of a file. */
+const RECORD_FITS_BYTES = 2048;
+const TOO_LONG = new Set([-ERRNO.ENOSPC, -ERRNO.E2BIG, -ERRNO.ERANGE]);
 
-const numbersOf = (directory: string, prefix: string): number[] =>
-	fs
-		.readdirSync(directory)
-		.flatMap(name =>
-			new RegExp(`^${prefix}-\\d{1,9}$`).test(name) ? [Number(name.slice(prefix.length + 1))] : [],
-		)
-		.sort((a, b) => b - a);
-
-/** CRC-32 of a piece of an open file. @param chunk is read into */
-const crcOf = (fd: number, {offset, length}: Content, chunk: Buffer): number | undefined => {
-	let crc = 0;
-	for (let done = 0; done < length;) {
-		const got = fs.readSync(fd, chunk, 0, Math.min(chunk.length, length - done), offset + done);
-		if (got === 0) return undefined;
-		crc = crc32(chunk.subarray(0, got), crc);
-		done += got;
-	}
-	return crc;
+/** @param name empty: the descriptor's file itself. @returns undefined when there is no such name, or its record is damaged */
+export const recordAt = async (fd: number, name: string): Promise<FileRecord | undefined> => {
+	const path = pathIn(fd, name);
+	const bytes = await pooled.sized(async into => pooled.getxattr(path, RECORD, into, into.length));
+	return typeof bytes === 'number' ? undefined : decodeFileRecord(bytes);
 };
 
-const syncDirectory = (directory: string): void => {
-	const fd = fs.openSync(directory, 'r');
+/** Whether a file of the copy has the content that its record says. */
+export const isWhole = async (
+	directory: number,
+	name: string,
+	{statx, crc}: FileRecord,
+): Promise<boolean> => {
+	const fd = await openAt(directory, name, O.RDONLY);
+	if (fd < 0) return false;
+	const buffer = Buffer.allocUnsafe(Math.min(sizeOf(statx) + 1, PIECE_BYTES));
+	let found = 0;
 	try {
-		fs.fsyncSync(fd);
+		for (let got = buffer.length; got === buffer.length; found = crc32(buffer.subarray(0, got), found))
+			got = await readInto(fd, buffer, null);
+		return found === crc;
+	} catch {
+		// The disk can't read it.
+		return false;
 	} finally {
-		fs.closeSync(fd);
+		close(fd);
 	}
 };
 
-/** Only one store may write at a time: see `Turn`. */
-export class CopyStore {
-	readonly #directory: string;
-	serial = 0;
-	#pack = 0;
-	#packFd = -1;
-	/** Bytes of the pack in use or garbage. */
-	#end = 0;
-	/** The part of it that the newest index may use. */
-	#published = 0;
-	/** The newest index that was synced to the disk. */
-	#durable = 0;
+export const namesIn = async (directory: number): Promise<string[]> =>
+	readdir(pathIn(directory, ''), 'latin1');
 
-	constructor(directory: string) {
-		this.#directory = directory;
-		fs.mkdirSync(directory, {recursive: true, mode: 0o700});
-		fs.chmodSync(directory, 0o700);
+/** Gives a file or directory its record; without the extended attributes of users if the filesystem has no room for them. */
+export const setRecord = (fd: number, record: FileRecord): void => {
+	const bytes = encodeFileRecord(record);
+	const result = fsetxattr(fd, RECORD, bytes);
+	if (TOO_LONG.has(result) && bytes.length > RECORD_FITS_BYTES) setRecord(fd, {...record, xattrs: undefined});
+	else orThrow(result, 'setxattr');
+};
+
+/** A file or directory that is open, and is to get a name in the tree. */
+export class Draft {
+	readonly fd: number;
+	/** Where it is now. */
+	readonly path: Buffer;
+	/** Of a file: the bytes written. */
+	length = 0;
+	isPlaced = false;
+
+	constructor(fd: number, path: Buffer) {
+		this.fd = fd;
+		this.path = path;
 	}
 
-	/** The newest complete copy, to be updated and closed; undefined when there is none. */
-	open(): CopyIndex | undefined {
-		const serials = numbersOf(this.#directory, 'index');
-		// Numbers are never used again, even those of damaged copies.
-		this.serial = serials[0] ?? 0;
-		for (const serial of serials) {
-			const index = CopyIndex.open(indexPath(this.#directory, serial));
-			if (index === undefined || !this.#isWhole(index)) {
-				index?.close();
-				continue;
-			}
-			// The newer ones are damaged.
-			if (serial !== this.serial)
-				fs.copyFileSync(indexPath(this.#directory, serial), indexPath(this.#directory, ++this.serial));
-			this.#usePack(index.facts.pack, index.facts.packBytes);
-			this.makeDurable();
-			return index;
-		}
-		this.#usePack((numbersOf(this.#directory, 'pack')[0] ?? 0) + 1, 0);
-		return undefined;
-	}
-
-	/** Adds bytes to the pack. @returns where they are */
-	append(bytes: Buffer): number {
-		const at = this.#end;
-		writeAt(this.#packFd, bytes, at);
-		this.#end += bytes.length;
-		return at;
-	}
-
-	/** Discards the bytes that were added since the last publication. */
-	forget(): void {
-		this.#end = this.#published;
-		fs.ftruncateSync(this.#packFd, this.#end);
-	}
-
-	/**
-	 * Makes the tree the newest copy; `makeDurable` syncs it to the disk.
-	 * @param served the copy that is being read, which stays
-	 * @param mayMove whether contents may move to another pack
-	 * @returns the new copy, to be closed
-	 */
-	publish(
-		tree: CopyTree,
-		facts: Omit<IndexFacts, 'pack' | 'packBytes'>,
-		served: number,
-		mayMove = true,
-	): CopyIndex {
-		const [pack, end, published] = [this.#pack, this.#end, this.#published];
-		const serial = this.serial + 1;
-		const temporary = join(this.#directory, 'index.new');
-		const files = new Reachable(tree);
-		const isMostlyGarbage = end - files.contentBytes > Math.max(GARBAGE_MIN, files.contentBytes / 2);
-		let index: CopyIndex | undefined;
-		try {
-			index =
-				mayMove && isMostlyGarbage
-					? this.#compact(temporary, files, facts)
-					: writeIndex(temporary, files, {...facts, pack, packBytes: end});
-			this.#removeOld(served);
-			fs.renameSync(temporary, indexPath(this.#directory, serial));
-		} catch (error) {
-			index?.close();
-			// There is no space for both packs. The old one has what the newest index uses.
-			if (this.#pack !== pack) {
-				this.#usePack(pack, end);
-				this.#published = published;
-				fs.rmSync(packPath(this.#directory, pack + 1), {force: true});
-			}
-			throw error;
-		}
-		this.serial = serial;
-		this.#published = this.#end;
-		return index;
-	}
-
-	/** Writes the tree as an index without a name, which is gone when it is closed. */
-	spill(tree: CopyTree): CopyIndex {
-		const temporary = join(this.#directory, 'index.new');
-		const facts = {checkedMs: 0, updatedMs: 0, quiet: false, filesystem: '', pack: 0, packBytes: 0};
-		try {
-			return writeIndex(temporary, new Reachable(tree), facts);
-		} finally {
-			fs.rmSync(temporary, {force: true});
-		}
-	}
-
-	/** Syncs the newest copy to the disk. */
-	makeDurable(): void {
-		if (this.#durable === this.serial) return;
-		fs.fdatasyncSync(this.#packFd);
-		const fd = fs.openSync(indexPath(this.#directory, this.serial), 'r');
-		try {
-			fs.fdatasyncSync(fd);
-		} finally {
-			fs.closeSync(fd);
-		}
-		syncDirectory(this.#directory);
-		this.#durable = this.serial;
-	}
-
-	close(): void {
-		if (this.#packFd >= 0) fs.closeSync(this.#packFd);
-		this.#packFd = -1;
-	}
-
-	#usePack(pack: number, end: number): void {
-		this.close();
-		this.#pack = pack;
-		this.#packFd = fs.openSync(
-			packPath(this.#directory, pack),
-			fs.constants.O_RDWR | fs.constants.O_CREAT,
-			0o600,
-		);
-		fs.ftruncateSync(this.#packFd, end);
-		this.#end = end;
-		this.#published = end;
-	}
-
-	#isWhole(index: CopyIndex): boolean {
-		let fd;
-		try {
-			fd = fs.openSync(packPath(this.#directory, index.facts.pack), 'r');
-		} catch {
-			return false;
-		}
-		try {
-			const chunk = Buffer.alloc(CHUNK);
-			// Other types of files have no content, and the checksum of no bytes is 0.
-			for (let number = 0; number < index.files; number++) {
-				const content = index.content(index.placeOf(number));
-				if (crcOf(fd, content, chunk) !== content.crc) return false;
-			}
-			return true;
-		} finally {
-			fs.closeSync(fd);
-		}
-	}
-
-	/**
-	 * Moves the contents in use to a new pack.
-	 * @param path where the index with the new places is written
-	 */
-	#compact(path: string, files: Reachable, facts: Omit<IndexFacts, 'pack' | 'packBytes'>): CopyIndex {
-		const old = fs.openSync(packPath(this.#directory, this.#pack), 'r');
-		const chunk = Buffer.alloc(CHUNK);
-		const move = (offset: number, length: number): number => {
-			const start = this.#end;
-			for (let done = 0; done < length; done += CHUNK) {
-				const piece = chunk.subarray(0, Math.min(CHUNK, length - done)).fill(0);
-				fs.readSync(old, piece, 0, piece.length, offset + done);
-				this.append(piece);
-			}
-			return start;
-		};
-		try {
-			this.#usePack(this.#pack + 1, 0);
-			return writeIndex(path, files, {...facts, pack: this.#pack, packBytes: files.contentBytes}, move);
-		} finally {
-			fs.closeSync(old);
-		}
-	}
-
-	/** Called before a new index gets its name. */
-	#removeOld(served: number): void {
-		const serials = numbersOf(this.#directory, 'index');
-		const kept = serials.filter((serial, i) => i < KEPT || serial === served || serial === this.#durable);
-		for (const serial of serials)
-			if (!kept.includes(serial)) fs.rmSync(indexPath(this.#directory, serial), {force: true});
-		const packs = new Set(kept.map(serial => readHeaderPack(indexPath(this.#directory, serial))));
-		for (const pack of numbersOf(this.#directory, 'pack'))
-			if (pack !== this.#pack && !packs.has(pack)) fs.rmSync(packPath(this.#directory, pack), {force: true});
+	/** As in `ContentSink`. */
+	async write(bytes: Buffer, offset: number): Promise<void> {
+		if (offset < this.length) await ftruncate(this.fd, offset);
+		for (let done = 0; done < bytes.length;)
+			done += (await write(this.fd, bytes, done, bytes.length - done, offset + done)).bytesWritten;
+		this.length = offset + bytes.length;
 	}
 }
 
-/** The number of the pack that an index uses; from its header alone. */
-const readHeaderPack = (path: string): number => {
-	const header = Buffer.alloc(HEADER_BYTES);
-	const fd = fs.openSync(path, 'r');
-	try {
-		fs.readSync(fd, header, 0, header.length, 0);
-	} finally {
-		fs.closeSync(fd);
+/**
+ * What changes the tree takes one turn of the event loop. So a follower checks right before it that it still may, and nobody begins to read
+ * the copy in the middle of it.
+ */
+export class CopyStore {
+	readonly #directory: string;
+	/** Names beside the tree begin with this. All others there were left by an earlier process. */
+	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
+	#drafts = 0;
+	/** Directories of the tree whose changes may not be on the disk yet. */
+	readonly #unsynced = new Set<string>();
+	/** Names and bytes of content in the tree, and in new directories that are being filled. */
+	files = 0;
+	bytes = 0;
+
+	constructor(directory: string) {
+		this.#directory = directory;
 	}
-	return header.readUInt32LE(HEADER.pack);
-};
+
+	/** Makes the directory, for root alone, and removes what earlier processes have left beside the tree. */
+	async prepare(): Promise<void> {
+		await mkdir(this.#directory, {recursive: true, mode: 0o700});
+		if ((fs.statSync(this.#directory).mode & 0o077) !== 0) fs.chmodSync(this.#directory, 0o700);
+		for (const name of await readdir(this.#directory, 'latin1'))
+			if (name !== TREE && !name.startsWith(this.#prefix))
+				await this.#removeAll(AT_FDCWD, this.#beside(name));
+	}
+
+	/** Opens the directory that has the tree. */
+	async openTop(): Promise<number> {
+		return open(this.#directory, O.RDONLY | O.DIRECTORY);
+	}
+
+	/** @returns a descriptor or a negative errno */
+	async openInTree(path: string): Promise<number> {
+		const top = await this.openTop();
+		try {
+			return await openBeneath(top, bytesOf(`${TREE}/${path}`), O.RDONLY | O.DIRECTORY | O.NOFOLLOW);
+		} finally {
+			close(top);
+		}
+	}
+
+	/** Runs `use` with a new file or directory beside the tree, which is removed afterwards unless `use` has put it into its place. */
+	async withDraft<T>(kind: 'file' | 'directory', use: (draft: Draft) => Promise<T>): Promise<T> {
+		const path = bytesOf(this.#newName());
+		if (kind === 'directory') await mkdir(path, 0o700);
+		const flags = kind === 'file' ? O.WRONLY | O.CREAT | O.EXCL : O.RDONLY | O.DIRECTORY;
+		const draft = new Draft(await open(path, flags, 0o600), path);
+		if (kind === 'directory') this.files++;
+		try {
+			return await use(draft);
+		} finally {
+			close(draft.fd);
+			if (kind === 'directory') await this.#discard(path.toString('latin1'));
+			else if (!draft.isPlaced) await orNull(unlink(path));
+		}
+	}
+
+	/**
+	 * Gives a name of an open directory to a draft, or to a directory from elsewhere in the tree. What had the name is removed.
+	 * @param path of the open directory, from the root
+	 */
+	async put(draft: Draft, directory: number, path: string, name: string): Promise<void> {
+		const target = pathIn(directory, name);
+		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(draft.fd)];
+		// rename(2) replaces only a file by a file. The name is free for a moment, and then nobody reads the copy.
+		const isInTheWay = old !== undefined && (old.isDirectory() || own.isDirectory());
+		const aside = this.#newName();
+		if (isInTheWay) fs.renameSync(target, bytesOf(aside));
+		try {
+			fs.renameSync(draft.path, target);
+		} catch (error) {
+			if (isInTheWay) fs.renameSync(bytesOf(aside), target);
+			throw error;
+		}
+		draft.isPlaced = true;
+		this.changed(path);
+		if (own.isFile()) this.#count(1, own.size);
+		if (isInTheWay) await this.#discard(aside);
+		else if (old !== undefined) this.#count(-1, -old.size);
+	}
+
+	/** Removes a name of an open directory with all that is below it. @param path as for `put` */
+	async remove(directory: number, path: string, name: string): Promise<void> {
+		const aside = this.#newName();
+		try {
+			fs.renameSync(pathIn(directory, name), bytesOf(aside));
+		} catch (error) {
+			if (isCode(error, 'ENOENT')) return;
+			throw error;
+		}
+		this.changed(path);
+		await this.#discard(aside);
+	}
+
+	/** Notes that a directory of the tree has to be synced. */
+	changed(path: string): void {
+		this.#unsynced.add(path);
+	}
+
+	/** Brings the changes so far to the disk, and after them the facts that describe them. */
+	async sync(facts: CopyFacts): Promise<void> {
+		const paths = [...this.#unsynced];
+		this.#unsynced.clear();
+		for (const path of paths) await this.#syncDirectory(path, () => undefined);
+		await this.#syncDirectory('', root => {
+			// The tree may be another filesystem's by now.
+			if (factsIn(this.#directory)?.filesystem === facts.filesystem) setFacts(root, facts);
+		});
+	}
+
+	async #syncDirectory(path: string, before: (fd: number) => void): Promise<void> {
+		const fd = await this.openInTree(path);
+		// It was moved or removed since.
+		if (fd < 0) return;
+		try {
+			before(fd);
+			await fsync(fd);
+		} finally {
+			close(fd);
+		}
+	}
+
+	#beside(name: string): string {
+		return `${Buffer.from(this.#directory).toString('latin1')}/${name}`;
+	}
+
+	#newName(): string {
+		return this.#beside(`${this.#prefix}${++this.#drafts}`);
+	}
+
+	#count(files: number, bytes: number): void {
+		this.files += files;
+		this.bytes += bytes;
+	}
+
+	async #discard(path: string): Promise<void> {
+		await this.#removeAll(AT_FDCWD, path, size => this.#count(-1, -size));
+	}
+
+	/** By descriptors, since a path in the tree may be longer than the kernel takes. */
+	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
+		const statx = await attributesAt(directory, name);
+		if (typeof statx === 'number') return;
+		const isDirectory = typeOf(statx) === TYPE.directory;
+		if (isDirectory) {
+			const fd = orThrow(await openAt(directory, name, O.RDONLY | O.DIRECTORY), 'open');
+			try {
+				for (const each of await namesIn(fd)) await this.#removeAll(fd, each, onRemoved);
+			} finally {
+				close(fd);
+			}
+		}
+		await (isDirectory ? rmdir : unlink)(directory === AT_FDCWD ? bytesOf(name) : pathIn(directory, name));
+		onRemoved?.(isDirectory ? 0 : sizeOf(statx));
+	}
+}
+
+/** @param root of the tree, or of the draft that is to become it */
+export const setFacts = (root: number, facts: CopyFacts): void =>
+	void orThrow(fsetxattr(root, FACTS, encodeFacts(facts)), 'setxattr');

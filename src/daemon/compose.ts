@@ -108,8 +108,7 @@ const overlayControl = (slot: OverlaySlot): OverlayControl => ({
 	serveCopy: () => slot.copies?.serve(),
 	serveMount: () => slot.copies?.serveMount(),
 	mountAnsweredMsAgo: () => slot.mounted?.mountAnsweredMsAgo,
-	copies: () =>
-		slot.copies?.seen() ?? {isChecked: true, copy: undefined, problem: undefined, complete: false},
+	copies: () => slot.copies?.seen() ?? {copy: undefined, problem: undefined, complete: false},
 });
 
 /** Carries out a word written to `.hekafs/control`. The writer does not wait, so the result goes to the log. */
@@ -479,7 +478,6 @@ export const compose = async (
 			directory: copyDirectory(config),
 			limitBytes: config.copyLimitBytes,
 			onProblem: log,
-			onChecked: () => loop.chooseReads(),
 		};
 		slot.copies = new KeptCopies(options, overlay, () => node);
 	}

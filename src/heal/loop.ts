@@ -131,13 +131,10 @@ export class Loop {
 		const {node} = this.#options;
 		// The first turn may wait long for a mount; reads don't (P4).
 		this.#reads.begin();
-		this.#callOffStart = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => this.chooseReads());
+		this.#callOffStart = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
+			if (!this.#stopping && node.current === undefined) this.#moveGate();
+		});
 		this.nudge();
-	}
-
-	/** While nothing is mounted: decides anew whether reads wait for a mount or come from the copy. Does not wait for a turn under way. */
-	chooseReads(): void {
-		if (!this.#stopping && this.#options.node.current === undefined) this.#moveGate();
 	}
 
 	/** Called when discovery has new answers. */

@@ -35,8 +35,6 @@ export interface ReadFacts {
 	readonly answeredMsAgo: number | undefined;
 	/** For how long the mount has not answered a look, or has answered with an error. */
 	readonly silentForMs: number;
-	/** As in `CopiesSeen`. */
-	readonly isCopyChecked: boolean;
 	/** Whether the copy has all changes that users of this node have made, and nobody here relies on other nodes' newest ones. */
 	readonly complete: boolean;
 	/** As in `Facts`. */
@@ -46,8 +44,7 @@ export interface ReadFacts {
 /** Total and pure. */
 export const readsFrom = (facts: ReadFacts): 'mount' | 'copy' => {
 	const {look, switching, runningForMs, mountFailed, answeredMsAgo = Infinity} = facts;
-	if (look === undefined)
-		return facts.isCopyChecked && (mountFailed || runningForMs >= START_GRACE_MS) ? 'copy' : 'mount';
+	if (look === undefined) return mountFailed || runningForMs >= START_GRACE_MS ? 'copy' : 'mount';
 	switch (look.kind) {
 		case 'local':
 			return 'mount';
@@ -82,7 +79,7 @@ export class Reads {
 	/** Called before the gate moves: when it opens, writes and reads must use the same generation. */
 	choose(): void {
 		const {current, look, ports, problems, switching, answeredAtMs} = this.#node;
-		const {isChecked, copy, problem, complete} = ports.overlay.copies();
+		const {copy, problem, complete} = ports.overlay.copies();
 		this.#from = readsFrom({
 			look: current === undefined ? undefined : look,
 			switching: switching.why !== undefined,
@@ -90,7 +87,6 @@ export class Reads {
 			mountFailed: problems.has('mount'),
 			answeredMsAgo: ports.overlay.mountAnsweredMsAgo(),
 			silentForMs: ports.now() - answeredAtMs,
-			isCopyChecked: isChecked,
 			// The holder of a lock must read the previous holder's writes, which the copy may lack for a moment.
 			complete: complete && !ports.overlay.hasLocks(),
 			ownServer: ownServer(this.#node),

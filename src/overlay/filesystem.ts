@@ -54,7 +54,7 @@ export interface FilesystemOptions {
 	readonly isRepeated: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly onCutOff: () => void;
-	/** Directory of the copies; undefined: there are none. */
+	/** Directory of the copy; undefined: there is none. */
 	readonly copyDirectory: string | undefined;
 	readonly onControl: (word: ControlWord) => void;
 	/** Gets the requests for validation; undefined: nothing is validated. */
@@ -85,7 +85,7 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		// A file's version is an extended attribute that the backing does not have.
 		next => withVersions(next, tables.inoOf, versions),
 		// Without a quorum, reads come from this node's copy.
-		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory), inoOf), root),
+		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory)), root),
 		// The caches, the journal and the copy hear of each change before the client does.
 		next => withChanges(next, listenersOf(options, parts)),
 	];
@@ -143,7 +143,6 @@ const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}
 		recorder: new Recorder(ring, inodes, writes),
 		copy: changed,
 		inoOf,
-		placeOf: nodeid => inodes.placeOf(nodeid),
 		stateRemoved: () => ctx.removed,
 		isUnhealed: () => {
 			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.

@@ -10,7 +10,7 @@ import {type JournalRecord} from '../journal/format.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDesk} from './validation/asking.ts';
 import {type CacheTimes} from './context.ts';
-import {rootOfCopy} from './generations/copy-view.ts';
+import {CopyView} from './generations/copy-view.ts';
 import {copyGeneration, copyOf, type CurrentRoot} from './generations/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './caches/directory-cache.ts';
@@ -45,7 +45,7 @@ export interface OverlayOptions {
 	/** For classes of requests that have a deadline of their own. */
 	readonly deadlines?: Deadlines;
 	readonly workers?: number;
-	/** Directory of this node's verified copies (src/copy/). Without it, no copy is served. */
+	/** Directory of this node's verified copy (src/copy/). Without it, no copy is served. */
 	readonly copyDirectory?: string;
 	/** How long the kernel may cache attributes of the backing's files. Default 800. */
 	readonly attrTimeoutMs?: number;
@@ -177,9 +177,9 @@ export interface Overlay extends AsyncDisposable {
 	haveLocks(are: LocksAre): Promise<boolean>;
 	/**
 	 * Serves reads from this node's copy, at once. The current generation stays mounted for `serveMount`. The gate must not be open.
-	 * @returns false when there is no such copy; then nothing has changed
+	 * @returns false when there is none; then nothing has changed
 	 */
-	serveCopy(serial: number): boolean;
+	serveCopy(): boolean;
 	/** Serves reads from the current generation again. */
 	serveMount(): void;
 	/**
@@ -295,6 +295,8 @@ class MountedOverlay implements Overlay {
 	readonly #roots = new Set<GenerationRoot>();
 	readonly #used = new Set<number>();
 	#current: GenerationRoot | undefined;
+	/** Each time the copy serves, it is another generation: its listings may have changed in between. */
+	#copiesServed = 0;
 	/** Requests so far, and when it was last seen that there are more. */
 	#requests = 0;
 	#usedAtMs = performance.now();
@@ -354,12 +356,12 @@ class MountedOverlay implements Overlay {
 		return (await this.#current?.haveLocks(are, this.#deadlineMs)) ?? true;
 	}
 
-	serveCopy(serial: number): boolean {
-		if (this.#root.generation === copyGeneration(serial)) return true;
-		const attributes = rootOfCopy(this.#copyDirectory, serial);
+	serveCopy(): boolean {
+		if (copyOf(this.#root.generation) !== 0) return true;
+		const attributes = new CopyView(this.#copyDirectory).rootAttributes();
 		if (attributes === undefined) return false;
-		debug('copy %d', serial);
-		this.#root.cover(copyGeneration(serial), attributes);
+		debug('the copy');
+		this.#root.cover(copyGeneration(++this.#copiesServed), attributes);
 		this.#drops.start();
 		return true;
 	}

@@ -11,7 +11,6 @@ import {O} from '../posix/files.ts';
 import {F} from '../posix/locks.ts';
 import {RENAME} from '../posix/names.ts';
 import {type Freshness} from './caches/freshness.ts';
-import {type Dentry} from './tables/inode-layout.ts';
 import {type Recorder} from './recorder.ts';
 
 const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
@@ -30,8 +29,6 @@ export interface Listeners {
 	readonly copy: Pick<ChangedRing, 'noteName' | 'noteFile'>;
 	/** Inode number on the servers. */
 	readonly inoOf: (nodeid: number) => bigint;
-	/** A name of the file; undefined when this node knows none. */
-	readonly placeOf: (nodeid: number) => Dentry | undefined;
 	/** Attributes of the file that `unlink` or `rmdir` has just removed; null: nothing was there, or the file has another name. */
 	readonly stateRemoved: () => FileState | null;
 	/** Whether a server may be away, or has to be healed. */
@@ -86,17 +83,12 @@ class ChangeNotifier {
 	}
 
 	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
-	copyName(result: unknown, parent: number, name: Buffer): void {
-		if (isDone(result)) this.#l.copy.noteName(this.#l.inoOf(parent), name);
+	copyName(result: unknown, path: Buffer | null, isRenamed = false): void {
+		if (isDone(result)) this.#l.copy.noteName(path, isRenamed);
 	}
 
-	/** With a name: the copy may not have the file yet, if another node has made it. */
 	copyFile(result: unknown, nodeid: number): void {
-		if (!isDone(result)) return;
-		const {copy, inoOf, placeOf} = this.#l;
-		const place = placeOf(nodeid);
-		if (place === undefined) copy.noteFile(inoOf(nodeid));
-		else copy.noteFile(inoOf(nodeid), inoOf(place.parent), place.name);
+		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), this.pathOf(nodeid));
 	}
 
 	/** @param isExclusive only one of several clients can make the name */
@@ -117,7 +109,7 @@ class ChangeNotifier {
 			this.answered(result);
 		}
 		this.record(caller, operation, errnoOf(result), {path});
-		this.copyName(result, parent, name);
+		this.copyName(result, path);
 		return result;
 	}
 
@@ -135,7 +127,7 @@ class ChangeNotifier {
 		const path = this.pathAt(parent, name);
 		const result = this.answered(remove());
 		this.record(caller, operation, result, {path, before: this.#l.stateRemoved()});
-		this.copyName(result, parent, name);
+		this.copyName(result, path);
 		this.gone(result, {path, to: null});
 		return result;
 	}
@@ -190,8 +182,8 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		const paths = {path: changes.pathAt(parent, name), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.rename(caller, parent, name, newParent, newName, flags));
 		changes.record(caller, (flags & RENAME.EXCHANGE) === 0 ? 'rename' : 'exchange', result, paths);
-		changes.copyName(result, parent, name);
-		changes.copyName(result, newParent, newName);
+		changes.copyName(result, paths.to, true);
+		changes.copyName(result, paths.path, true);
 		changes.gone(result, paths);
 		return result;
 	},
@@ -200,7 +192,9 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		const paths = {path: changes.pathOf(nodeid), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.link(caller, nodeid, newParent, newName));
 		changes.record(caller, 'link', errnoOf(result), paths);
-		changes.copyName(result, newParent, newName);
+		changes.copyName(result, paths.to);
+		// Its number of links has changed.
+		if (paths.path !== null) changes.copyName(result, paths.path);
 		return result;
 	},
 });

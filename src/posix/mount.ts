@@ -53,20 +53,28 @@ export interface MountedRoot {
 }
 
 /**
- * Opens the root with O_PATH, but never the empty directory below the mount. May hang with the filesystem.
- * @returns a descriptor or a negative errno; ENOTCONN when that filesystem is no longer mounted there
+ * Whether a descriptor belongs to that FUSE connection. Does not ask the filesystem.
+ * @returns 0, also for no connection; -ENOTCONN when it does not; another negative errno
  */
-export const openMountedRoot = ({path, connection}: MountedRoot): number => {
-	const fd = openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC);
-	if (fd < 0 || connection === undefined) return fd;
+export const checkConnection = (fd: number, connection: number | undefined): number => {
+	if (connection === undefined) return 0;
 	const attributes = Buffer.alloc(STATX_SIZE);
 	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, attributes);
 	// The kernel gives a FUSE filesystem an anonymous device (major 0), whose minor is the connection's number (fs/fuse/control.c).
 	const isIt =
 		attributes.readUInt32LE(STATX.devMajor) === 0 && attributes.readUInt32LE(STATX.devMinor) === connection;
-	if (result >= 0 && isIt) return fd;
-	close(fd);
-	return result < 0 ? result : -ERRNO.ENOTCONN;
+	return result < 0 || isIt ? result : -ERRNO.ENOTCONN;
+};
+
+/**
+ * Opens the root with O_PATH, but never the empty directory below the mount. May hang with the filesystem.
+ * @returns a descriptor or a negative errno; ENOTCONN when that filesystem is no longer mounted there
+ */
+export const openMountedRoot = ({path, connection}: MountedRoot): number => {
+	const fd = openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC);
+	const result = fd < 0 ? 0 : checkConnection(fd, connection);
+	if (result < 0) close(fd);
+	return result < 0 ? result : fd;
 };
 
 /** Where fusectl is mounted: Documentation/filesystems/fuse.rst, "Control filesystem". */

@@ -19,9 +19,6 @@ const sysLSet = bind<(path: CString, name: CString, value: Buffer, size: number,
 const sysLGet = bind<(path: CString, name: CString, into: Buffer, size: number) => Int64>(
 	'int64_t lgetxattr(const void *path, const void *name, void *into, size_t size)',
 );
-const sysLList = bind<(path: CString, into: Buffer, size: number) => Int64>(
-	'int64_t llistxattr(const void *path, void *into, size_t size)',
-);
 const sysLRemove = bind<(path: CString, name: CString) => number>(
 	'int lremovexattr(const void *path, const void *name)',
 );
@@ -56,8 +53,6 @@ export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0
 /** @param into empty: only the size is asked for. @returns size of the value; -ERANGE when it does not fit */
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
-/** @param into empty: only the size is asked for. @returns size of the list of NUL-terminated names */
-const llistxattr = (path: CString, into: Buffer): number => checked(sysLList(path, into, into.length));
 export const lremovexattr = (path: CString, name: CString): number => checked(sysLRemove(path, name));
 
 // By descriptor (not O.PATH: EBADF).
@@ -81,22 +76,23 @@ export interface Xattr {
 
 /** The overlay hides all other namespaces. */
 const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
+export const isOfUsers = (name: Buffer): boolean =>
+	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix));
+
 /** XATTR_LIST_MAX and XATTR_SIZE_MAX of linux/limits.h. */
-const XATTR_SIZE_MAX = 65536;
+export const XATTR_SIZE_MAX = 65536;
 const scratch = Buffer.alloc(XATTR_SIZE_MAX);
 
-/** @param name in the directory `fd`, not followed when a link; undefined: of the descriptor's file itself */
-export const readUserXattrs = (fd: number, name: CString | undefined): readonly Xattr[] => {
-	const own = `/proc/self/fd/${fd}`;
-	const path = cstring(name === undefined ? own : Buffer.concat([Buffer.from(`${own}/`), name]));
-	const [list, get] = name === undefined ? [listxattr, getxattr] : [llistxattr, lgetxattr];
-	const size = list(path, scratch);
+/** Those of the descriptor's file. */
+export const readUserXattrs = (fd: number): readonly Xattr[] => {
+	const path = cstring(`/proc/self/fd/${fd}`);
+	const size = listxattr(path, scratch);
 	if (size <= 0) return [];
 	const found: Xattr[] = [];
 	for (const text of scratch.toString('latin1', 0, size).split('\0')) {
 		const xattr = cstring(Buffer.from(text, 'latin1'));
-		if (!PREFIXES.some(prefix => xattr.subarray(0, prefix.length).equals(prefix))) continue;
-		const length = get(path, xattr, scratch);
+		if (!isOfUsers(xattr)) continue;
+		const length = getxattr(path, xattr, scratch);
 		if (length >= 0) found.push({name: Buffer.from(xattr), value: Buffer.from(scratch.subarray(0, length))});
 	}
 	return found;

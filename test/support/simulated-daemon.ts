@@ -109,7 +109,7 @@ export class Daemon {
 				serveCopy: () => undefined,
 				serveMount: () => undefined,
 				mountAnsweredMsAgo: () => undefined,
-				copies: () => ({isChecked: true, copy: undefined, problem: undefined, complete: false}),
+				copies: () => ({copy: undefined, problem: undefined, complete: false}),
 			},
 			peers: {
 				post: async (peer, request, secret) => (await this.#post(peer, request, secret)) as PeerResult,

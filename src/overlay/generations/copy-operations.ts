@@ -1,20 +1,25 @@
 /** Serves lookups, reads and listings from the copy. Changes never get here: the guard refuses them. */
-import {DamagedFile} from '../../copy/checked-file.ts';
-import {type CopyIndex, type RecordOffset} from '../../copy/copy-index.ts';
-import {type Entry, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
+import {inoOf, sizeOf, typeOf} from '../../copy/record.ts';
+import {
+	type DirSink,
+	type Entry,
+	type FilesystemOps,
+	type LockRequest,
+	type OpenReply,
+} from '../../fuse/filesystem.ts';
 import {ERRNO} from '../../posix/errno.ts';
-import {O} from '../../posix/files.ts';
+import {close, O} from '../../posix/files.ts';
 import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
-import {STATX} from '../../posix/statx.ts';
+import {DT} from '../../posix/names.ts';
 import {ctimeMs} from '../caches/kept-pages.ts';
 import {type Context} from '../context.ts';
-import {type CopyView} from './copy-view.ts';
+import {type CopiedFile, type CopyView} from './copy-view.ts';
 import {COPY_SERVES, copyGeneration, copyOf, type CurrentRoot} from './current-root.ts';
 import {GivenNames, keyOf} from '../passthrough/given-names.ts';
 import {isLost} from '../guard.ts';
 import {type Handle} from '../tables/handle-layout.ts';
-import {S_IFLNK, S_IFMT, S_IFREG} from '../tables/identity.ts';
-import {NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
+import {type Dentry, NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 
@@ -23,6 +28,10 @@ const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 const BLOCK_BYTES = 4096;
 const DOTS = ['.', '..'].map(name => Buffer.from(name));
+/** As libfuse has it. glibc leaves out an entry with the number 0. */
+const UNKNOWN_INO = 0xffff_ffffn;
+/** PATH_MAX / 2: no path is deeper. An outdated table may contain a loop of directories, which ends here. */
+const DEPTH_MAX = 2048;
 
 /** Operations that the copy answers. */
 export type CopyOperations = Pick<
@@ -44,56 +53,91 @@ export type CopyOperations = Pick<
 	| 'setlk'
 >;
 
-export const copyOperations = (
-	ctx: Context,
-	view: CopyView,
-	inoOf: (nodeid: number) => bigint,
-): CopyOperations => {
+export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => {
 	const {handles, held, bindings, root} = ctx;
 	const names = new GivenNames(handles);
 
-	const find = (index: CopyIndex, nodeid: number): RecordOffset | undefined =>
-		nodeid === ROOT_NODE ? index.root() : index.find(inoOf(nodeid));
-
 	/**
-	 * Whether the copy has the file in `ctx.statx` as it was before it got the name under which the kernel knows it. It may have been a
-	 * temporary file then, still being written. A record that has changed since the kernel got the name shows a later rename.
+	 * As on a mount, a file that has left its name is looked for among the other names of its directory. It counts only if it has changed
+	 * since the kernel got the name, as by a later rename. Otherwise the copy has it from before it got that name, when it may have been a
+	 * temporary file, still being written.
 	 */
-	const isBeforeItsName = (index: CopyIndex, nodeid: number, place: RecordOffset): boolean => {
+	const openIn = (directory: CopiedFile, nodeid: number, {name}: Dentry): CopiedFile | number => {
+		const ino = ctx.inoOf(nodeid);
+		const named = view.open(directory, name);
+		if (typeof named === 'number' ? named !== -ENOENT : inoOf(named.statx) === ino) return named;
+		if (typeof named !== 'number') close(named.fd);
+		const renamed = view.find(
+			directory,
+			statx => inoOf(statx) === ino && ctimeMs(statx) > ctx.toldAtMs(nodeid),
+		);
+		return renamed ?? -ESTALE;
+	};
+
+	const openNode = (nodeid: number, depth = 0): CopiedFile | number => {
+		if (nodeid === ROOT_NODE) return view.root();
 		const dentry = ctx.inodes.placeOf(nodeid);
-		if (dentry === undefined || ctimeMs(ctx.statx) > ctx.toldAtMs(nodeid)) return false;
-		const directory = find(index, dentry.parent);
-		return directory === undefined || index.lookup(directory, dentry.name) !== place;
+		if (dentry === undefined || depth === DEPTH_MAX) return -ESTALE;
+		const directory = openNode(dentry.parent, depth + 1);
+		if (typeof directory === 'number') return directory;
+		const file = openIn(directory, nodeid, dentry);
+		close(directory.fd);
+		return file;
 	};
 
 	/**
-	 * Runs `use` with the copy's record of the node.
+	 * Runs `use` with the node's file in the copy, and its attributes in `ctx.statx`. No handle keeps the descriptor: a handle's own stays on
+	 * the mount, with its locks.
 	 * @returns -ESTALE when the copy lacks the file, upon which the kernel looks a path up again; -EIO when there is no copy, or the disk has
-	 * damaged it
+	 * damaged the file
 	 */
-	const withNode = <T>(nodeid: number, use: (index: CopyIndex, place: RecordOffset) => T): T | number => {
-		const index = view.open(copyOf(root.generation));
-		if (index === undefined) return -EIO;
+	const withNode = <T>(nodeid: number, use: (file: CopiedFile) => T): T | number => {
+		const file = openNode(nodeid);
+		if (typeof file === 'number') return file;
 		try {
-			const place = find(index, nodeid);
-			if (place === undefined) return -ESTALE;
-			index.attributes(place, ctx.statx);
-			if (typeNow() === S_IFREG && isBeforeItsName(index, nodeid, place)) return -ESTALE;
-			return use(index, place);
-		} catch (error) {
-			if (error instanceof DamagedFile) return -EIO;
-			throw error;
+			ctx.statx.fill(0).set(file.statx);
+			return use(file);
+		} finally {
+			close(file.fd);
 		}
 	};
-	const typeNow = (): number => ctx.statx.readUInt16LE(STATX.mode) & S_IFMT;
 
-	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): number =>
-		handles.open({kind, nodeid, fd: -1, generation: copyGeneration(copyOf(root.generation)), flags});
+	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): OpenReply | number => {
+		const fh = handles.open({
+			kind,
+			nodeid,
+			fd: -1,
+			generation: copyGeneration(copyOf(root.generation)),
+			flags,
+		});
+		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
+	};
 
-	const entryOf = (index: CopyIndex, place: RecordOffset, parent: number, name: Buffer): Entry | number => {
-		index.attributes(place, ctx.statx);
+	const entryOf = (statx: Buffer, parent: number, name: Buffer): Entry | number => {
+		ctx.statx.fill(0).set(statx);
 		return ctx.entry(parent, name);
 	};
+
+	/** Adds the names from that position on to the answer. */
+	const list = (directory: CopiedFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
+		view.list(directory, from, (name, next) => {
+			const key = keyOf(name);
+			if (names.has(key)) return true;
+			const isDots = DOTS.some(dots => dots.equals(name));
+			const record = isDots ? directory : view.recordAt(directory, name);
+			// A damaged file is listed all the same; its lookup fails.
+			const statx = typeof record === 'number' ? undefined : record.statx;
+			const entry = plus && !isDots && statx !== undefined ? entryOf(statx, nodeid, name) : undefined;
+			const given = typeof entry === 'number' ? undefined : entry;
+			const [ino, type] =
+				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [inoOf(statx), typeOf(statx) >> 12];
+			if (!sink.add(name, ino, type, next, given)) {
+				if (given !== undefined) ctx.inodes.forget(given.nodeid, 1);
+				return false;
+			}
+			names.add(Number(BigInt.asUintN(53, next)), key);
+			return true;
+		});
 
 	/** @returns 0 for a handle that was opened for reading, else -EIO: the copy can't sync earlier writes */
 	const sync = (fh: number): number => {
@@ -124,91 +168,72 @@ export const copyOperations = (
 
 	return {
 		lookup: (_caller, parent, name) =>
-			withNode(parent, (index, directory) => {
-				const found = index.lookup(directory, name);
-				return found === undefined ? -ENOENT : entryOf(index, found, parent, name);
+			withNode(parent, directory => {
+				const record = view.recordAt(directory, name);
+				return typeof record === 'number' ? record : entryOf(record.statx, parent, name);
 			}),
 
 		getattr: (_caller, nodeid) => withNode(nodeid, () => ctx.attrReply(nodeid)),
 
 		readlink: (_caller, nodeid, into) =>
-			withNode(nodeid, (index, place) => (typeNow() === S_IFLNK ? index.target(place).copy(into) : -EINVAL)),
+			withNode(nodeid, file => (typeOf(file.statx) === S_IFLNK ? view.read(file, 0n, into) : -EINVAL)),
 
-		statfs: () =>
-			withNode(ROOT_NODE, index => ({
-				blocks: BigInt(Math.ceil(index.contentBytes / BLOCK_BYTES)),
+		statfs() {
+			const facts = view.facts();
+			if (facts === undefined) return -EIO;
+			return {
+				blocks: BigInt(Math.ceil(facts.bytes / BLOCK_BYTES)),
 				bfree: 0n,
 				bavail: 0n,
-				files: BigInt(index.files),
+				files: BigInt(facts.files),
 				ffree: 0n,
 				bsize: BLOCK_BYTES,
 				namelen: NAME_MAX,
 				frsize: BLOCK_BYTES,
-			})),
+			};
+		},
 
-		open: (_caller, nodeid, flags) =>
-			withNode(nodeid, () => {
-				const fh = openHandle(nodeid, 'file', flags);
-				return fh === 0 ? -ENFILE : {fh, openFlags: 0};
-			}),
+		open: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'file', flags)),
 
 		read: (_caller, nodeid, _fh, offset, _flags, into) =>
-			withNode(nodeid, (index, place) => {
+			withNode(nodeid, file => {
 				ctx.kept.forget(nodeid);
-				return typeNow() === S_IFREG ? view.read(index.content(place), offset, into) : -EINVAL;
+				return typeOf(file.statx) === S_IFREG ? view.read(file, offset, into) : -EINVAL;
 			}),
 
 		lseek: (_caller, nodeid, _fh, offset, whence) =>
-			withNode(nodeid, (index, place): bigint | number => {
-				const {length} = index.content(place);
-				if (offset >= BigInt(length)) return -ENXIO;
+			withNode(nodeid, ({statx}): bigint | number => {
+				const length = BigInt(sizeOf(statx));
+				if (offset >= length) return -ENXIO;
 				if (whence === SEEK_DATA) return offset;
-				return whence === SEEK_HOLE ? BigInt(length) : -EINVAL;
+				return whence === SEEK_HOLE ? length : -EINVAL;
 			}),
 
 		fsync: (_caller, _nodeid, fh) => sync(fh),
 		fsyncdir: () => 0,
 
-		opendir: (_caller, nodeid, flags) =>
-			withNode(nodeid, () => {
-				const fh = openHandle(nodeid, 'directory', flags);
-				return fh === 0 ? -ENFILE : {fh, openFlags: 0};
-			}),
+		opendir: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'directory', flags)),
 
 		readdir(_caller, nodeid, fh, offset, sink, plus) {
 			const handle = handles.pin(fh);
 			if (handle === undefined) return -EBADF;
 			return bindings.release(handle, () =>
-				withNode(nodeid, (index, directory) => {
+				withNode(nodeid, directory => {
 					ctx.kept.forget(nodeid);
 					const from = names.resume(fh, root.generation, offset);
 					if (from === undefined) return -ESTALE;
-					const count = DOTS.length + index.nameCount(directory);
-					for (let at = Number(BigInt.asUintN(53, from)); at < count; at++) {
-						const dot = DOTS[at];
-						const {name, place} =
-							dot === undefined ? index.nameAt(directory, at - DOTS.length) : {name: dot, place: directory};
-						const key = keyOf(name);
-						if (names.has(key)) continue;
-						const entry = plus && dot === undefined ? entryOf(index, place, nodeid, name) : undefined;
-						if (entry === undefined) index.attributes(place, ctx.statx);
-						const given = typeof entry === 'number' ? undefined : entry;
-						const ino = ctx.statx.readBigUInt64LE(STATX.ino);
-						if (!sink.add(name, ino, typeNow() >> 12, BigInt(at + 1), given)) {
-							if (given !== undefined) ctx.inodes.forget(given.nodeid, 1);
-							break;
-						}
-						names.add(at + 1, key);
-					}
+					const result = list(directory, nodeid, from, sink, plus);
 					names.keep(fh);
-					return 0;
+					// After an error the kernel asks for the rest.
+					return names.hasGiven ? 0 : result;
 				}),
 			);
 		},
 
 		getxattr: (_caller, nodeid, name, into) =>
-			withNode(nodeid, (index, place) => {
-				const found = index.xattrs(place).find(xattr => xattr.name.equals(name));
+			withNode(nodeid, ({xattrs}) => {
+				if (xattrs === undefined) return -EIO;
+				const found = xattrs.find(xattr => xattr.name.equals(name));
 				if (found === undefined) return -ENODATA;
 				if (into.length > 0 && found.value.length > into.length) return -ERANGE;
 				found.value.copy(into);
@@ -216,11 +241,12 @@ export const copyOperations = (
 			}),
 
 		listxattr: (_caller, nodeid, into) =>
-			withNode(nodeid, (index, place) => {
-				const list = Buffer.concat(index.xattrs(place).flatMap(({name}) => [name, Buffer.alloc(1)]));
-				if (into.length > 0 && list.length > into.length) return -ERANGE;
-				list.copy(into);
-				return list.length;
+			withNode(nodeid, ({xattrs}) => {
+				if (xattrs === undefined) return -EIO;
+				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
+				if (into.length > 0 && all.length > into.length) return -ERANGE;
+				all.copy(into);
+				return all.length;
 			}),
 
 		getlk: () => -ENOLCK,

@@ -1,65 +1,139 @@
-/** One thread's view of the copy that is served: its index and its contents, both open. */
-import {closeSync, openSync} from 'node:fs';
-import {pread} from '../../posix/files.ts';
+/** Reads the copy on this node's disk (src/copy/store.ts), and checks what it reads. Errors are negative errnos; EIO: damaged. */
+import {crc32} from 'node:zlib';
+import {
+	type CopyFacts,
+	decodeFileRecord,
+	factsIn,
+	type FileRecord,
+	inoOf,
+	RECORD,
+	sizeOf,
+	TREE,
+} from '../../copy/record.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, lseek, O, openat, pread} from '../../posix/files.ts';
+import {AT_FDCWD, cstring, type CString} from '../../posix/libc.ts';
+import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
-import {DamagedFile} from '../../copy/checked-file.ts';
-import {CopyIndex} from '../../copy/copy-index.ts';
-import {indexPath, packPath} from '../../copy/store.ts';
-import {type Content} from '../../copy/node.ts';
+import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
 
-/** @returns attributes of the copy's root; undefined when there is no such copy */
-export const rootOfCopy = (directory: string | undefined, serial: number): Buffer | undefined => {
-	const index = directory === undefined ? undefined : CopyIndex.open(indexPath(directory, serial));
-	if (index === undefined) return undefined;
-	const attributes = Buffer.alloc(STATX_SIZE);
-	try {
-		index.attributes(index.root(), attributes);
-		return attributes;
-	} catch (error) {
-		if (error instanceof DamagedFile) return undefined;
-		throw error;
-	} finally {
-		index.close();
-	}
-};
+const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
+const SEEK_SET = 0;
+/** Some hundred names: the kernel asks for about as many at a time. */
+const LIST_BYTES = 4096;
+/** How many names are searched for a renamed file: a client waits for it. */
+const SEARCHED_MAX = 6000;
+const CHECKED_MAX = 256;
 
+/** A file or directory of the copy. Whoever opens it closes its descriptor. */
+export interface CopiedFile extends FileRecord {
+	readonly fd: number;
+}
+
+/** For one thread. */
 export class CopyView {
 	readonly #directory: string | undefined;
-	#serial = 0;
-	#index: CopyIndex | undefined;
-	/** Of node:fs: Node closes what it knows of when the thread ends. */
-	#fd = -1;
+	readonly #scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
+	/** The checksums of files whose content was checked at their beginning, by inode number. */
+	readonly #checked = new Map<bigint, number>();
 
-	/** @param directory where copies are kept; undefined: there are none */
+	/** @param directory where the copy is kept; undefined: there is none */
 	constructor(directory: string | undefined) {
 		this.#directory = directory;
 	}
 
-	/** @returns the index of that copy; undefined when the copy does not exist (any more) */
-	open(serial: number): CopyIndex | undefined {
-		if (serial === this.#serial) return this.#index;
-		if (this.#directory === undefined) return undefined;
-		const index = CopyIndex.open(indexPath(this.#directory, serial));
-		if (index === undefined) return undefined;
-		let fd;
-		try {
-			fd = openSync(packPath(this.#directory, index.facts.pack), 'r');
-		} catch {
-			index.close();
-			return undefined;
-		}
-		if (this.#fd >= 0) closeSync(this.#fd);
-		this.#index?.close();
-		this.#serial = serial;
-		this.#index = index;
-		this.#fd = fd;
-		return index;
+	facts(): CopyFacts | undefined {
+		return this.#directory === undefined ? undefined : factsIn(this.#directory);
 	}
 
-	/** @returns bytes read, 0 at the end, or a negative errno */
-	read(content: Content, offset: bigint, into: Buffer): number {
-		const left = content.length - Number(offset);
-		if (left <= 0) return 0;
-		return pread(this.#fd, into, content.offset + Number(offset), Math.min(into.length, left));
+	root(): CopiedFile | number {
+		const root =
+			this.#directory === undefined ? -EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
+		return root === -ENOENT ? -EIO : root;
+	}
+
+	/** @returns a `struct statx`; undefined when there is no copy */
+	rootAttributes(): Buffer | undefined {
+		const root = this.root();
+		if (typeof root === 'number') return undefined;
+		close(root.fd);
+		return Buffer.concat([root.statx], STATX_SIZE);
+	}
+
+	open(directory: CopiedFile, name: Buffer): CopiedFile | number {
+		return this.#open(directory.fd, cstring(name));
+	}
+
+	recordAt({fd}: CopiedFile, name: Buffer): FileRecord | number {
+		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
+		const size = lgetxattr(path, RECORD, this.#scratch);
+		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decoded(size);
+	}
+
+	/** Opens the first file of a directory whose attributes are wanted. @returns undefined when there is none among SEARCHED_MAX */
+	find(directory: CopiedFile, isWanted: (statx: Buffer) => boolean): CopiedFile | number | undefined {
+		let found: CopiedFile | number | undefined;
+		let searched = 0;
+		this.list(directory, 0n, name => {
+			const record = this.recordAt(directory, name);
+			if (typeof record !== 'number' && isWanted(record.statx)) found = this.open(directory, name);
+			return found === undefined && ++searched < SEARCHED_MAX;
+		});
+		return found;
+	}
+
+	/**
+	 * Lists a directory from a position on, `.` and `..` included.
+	 * @param take gets each name and the position behind it; returns whether to go on
+	 * @returns 0 or a negative errno
+	 */
+	list({fd}: CopiedFile, from: bigint, take: (name: Buffer, next: bigint) => boolean): number {
+		const position = lseek(fd, from, SEEK_SET);
+		if (position < 0n) return Number(position);
+		const records = Buffer.allocUnsafeSlow(LIST_BYTES);
+		for (;;) {
+			const size = getdents64(fd, records);
+			if (size <= 0) return size;
+			for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
+				const start = at + DIRENT64.name;
+				const name = records.subarray(start, start + nameLengthOf(records, at));
+				if (!take(name, records.readBigInt64LE(at + DIRENT64.offset))) return 0;
+			}
+		}
+	}
+
+	/** Reads content, or the target of a symbolic link. The whole file is checked before its beginning is read. @returns bytes read */
+	read(file: CopiedFile, offset: bigint, into: Buffer): number {
+		const ino = inoOf(file.statx);
+		if (offset === 0n || this.#checked.get(ino) !== file.crc) {
+			this.#checked.delete(ino);
+			if (!this.#isWhole(file)) return -EIO;
+			if (this.#checked.size === CHECKED_MAX) this.#checked.clear();
+			this.#checked.set(ino, file.crc);
+		}
+		return pread(file.fd, into, offset);
+	}
+
+	#isWhole({fd, statx, crc}: CopiedFile): boolean {
+		for (let length = 0, found = 0; ;) {
+			const got = pread(fd, this.#scratch, length);
+			if (got <= 0) return got === 0 && length === sizeOf(statx) && found === crc;
+			found = crc32(this.#scratch.subarray(0, got), found);
+			length += got;
+		}
+	}
+
+	#open(directory: number, name: CString): CopiedFile | number {
+		const fd = openat(directory, name, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
+		if (fd < 0) return fd === -ENOENT ? fd : -EIO;
+		const record = this.#decoded(fgetxattr(fd, RECORD, this.#scratch));
+		if (typeof record !== 'number') return {...record, fd};
+		close(fd);
+		return record;
+	}
+
+	/** @param size result of the call that has read a record into the scratch buffer */
+	#decoded(size: number): FileRecord | number {
+		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? -EIO;
 	}
 }

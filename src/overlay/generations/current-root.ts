@@ -4,15 +4,14 @@ import {msSince, steadyMs} from '../../steady-clock.ts';
 import {S_IFDIR} from '../tables/identity.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
 
-// Generations that stand for this node's verified copy (src/copy/) instead of a mount; the number says which copy. No descriptor belongs to
-// such a generation, so the same number may become current again and again.
+// Generations that stand for this node's verified copy (src/copy/) instead of a mount; no descriptor belongs to them.
 
 const COPY_BIT = 1 << 30;
 
-/** @param serial number of the copy */
+/** @param serial counts the times that the copy has served */
 export const copyGeneration = (serial: number): number => COPY_BIT | serial;
 
-/** @returns number of the copy; 0: the generation is a mount, or none */
+/** @returns the serial of `copyGeneration`; 0: the generation is a mount, or none */
 export const copyOf = (generation: number): number =>
 	(generation & COPY_BIT) === 0 ? 0 : generation & ~COPY_BIT;
 

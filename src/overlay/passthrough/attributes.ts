@@ -14,7 +14,7 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close, ftruncate, O} from '../../posix/files.ts';
 import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../../posix/libc.ts';
 import {readlinkat} from '../../posix/names.ts';
-import {getxattr, listxattr, removexattr, setxattr} from '../../posix/xattr.ts';
+import {getxattr, isOfUsers, listxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
 import {type Context} from '../context.ts';
 import {type Freshness} from '../caches/freshness.ts';
 import {isLost, repeatable} from '../guard.ts';
@@ -192,23 +192,17 @@ type XattrOperations = Pick<FilesystemOps, 'setxattr' | 'getxattr' | 'listxattr'
 const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
 
 /**
- * `trusted.*`, `glusterfs.*` and the like control replication and healing in GlusterFS. The kernel's permission check would ignore
- * `system.posix_acl_*` (no FUSE_POSIX_ACL). The overlay supports neither.
- */
-const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
-
-/**
  * The overlay stores neither of these, as a GlusterFS mount by default, and answers ENODATA from memory. The kernel asks for the first at each
  * write; the mount is nosuid, so it would have no effect. `ls -l` asks for the second of each file.
  */
 const NEVER_STORED = ['security.capability', 'security.selinux'].map(name => Buffer.from(name));
 const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.equals(each));
 
-/** Room for a list from the backing: XATTR_LIST_MAX, linux/limits.h. */
-const LIST_MAX = 65536;
-
-const isOurs = (name: Buffer): boolean =>
-	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix)) && !isNeverStored(name);
+/**
+ * `trusted.*`, `glusterfs.*` and the like control replication and healing in GlusterFS. The kernel's permission check would ignore
+ * `system.posix_acl_*` (no FUSE_POSIX_ACL). The overlay supports neither.
+ */
+const isOurs = (name: Buffer): boolean => isOfUsers(name) && !isNeverStored(name);
 
 /**
  * Moves the users' attributes to the front of a list of NUL-terminated names.
@@ -229,7 +223,7 @@ export const filterNames = (list: Buffer): number => {
 };
 
 export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperations => {
-	const list = Buffer.alloc(LIST_MAX);
+	const list = Buffer.alloc(XATTR_SIZE_MAX);
 	const changed = (fd: number, result: number): number => (result < 0 ? result : bringToDisk(freshness, fd));
 
 	return {

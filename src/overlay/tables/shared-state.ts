@@ -48,7 +48,7 @@ export interface SharedState {
 	readonly writes: SharedArrayBuffer;
 	readonly versions: SharedArrayBuffer;
 	readonly versionTexts: SharedArrayBuffer;
-	/** Changes by this node's users, for the thread that keeps the copy up to date. */
+	/** Changes by this node's users, for the copy's follower. */
 	readonly changed: SharedArrayBuffer;
 	readonly freshness: SharedArrayBuffer;
 	readonly listings: SharedArrayBuffer;

@@ -1,33 +1,36 @@
-/** What the serving threads tell the one that follows. */
+/** What the serving threads report to the follower. */
 import test from 'ava';
 import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts';
 
 const HEAD = 0;
 const ENTRIES = 2048;
 
-test('what was noted is taken once, in order, with its name', t => {
+test('what was noted is taken once, in order; a path that is too long counts as a change somewhere', t => {
 	const ring = new ChangedRing(createChangedRing());
-	ring.noteName(5n, Buffer.from('a'));
-	ring.noteFile((1n << 64n) - 1n);
-	ring.noteFile(7n, 5n, Buffer.from('b'));
+	ring.noteName(Buffer.from('d/a'), true);
+	ring.noteFile((1n << 64n) - 1n, null);
+	ring.noteFile(7n, Buffer.from('b'));
 	const taken = ring.takeFrom(0)!;
 	t.deepEqual(taken.changes, [
-		{file: 0n, parent: 5n, name: Buffer.from('a')},
-		{file: (1n << 64n) - 1n, parent: 0n, name: Buffer.alloc(0)},
-		{file: 7n, parent: 5n, name: Buffer.from('b')},
+		{file: 0n, path: 'd/a', isRenamed: true},
+		{file: (1n << 64n) - 1n, path: null, isRenamed: false},
+		{file: 7n, path: 'b', isRenamed: false},
 	]);
-	ring.noteName(6n, Buffer.alloc(255, 'x'));
-	t.deepEqual(ring.takeFrom(taken.next)!.changes, [{file: 0n, parent: 6n, name: Buffer.alloc(255, 'x')}]);
+	for (const length of [368, 369]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
+	t.deepEqual(ring.takeFrom(taken.next)!.changes, [
+		{file: 7n, path: 'x'.repeat(368), isRenamed: false},
+		{file: 0n, path: null, isRenamed: false},
+	]);
 	t.deepEqual(ring.takeFrom(ring.head)!.changes, []);
 });
 
 test('an entry that is still being written is not taken, nor what comes behind it', t => {
 	const buffer = createChangedRing();
 	const ring = new ChangedRing(buffer);
-	ring.noteFile(1n, 1n, Buffer.from('whole'));
+	ring.noteFile(1n, Buffer.from('whole'));
 	// Another thread has its place, and has written nothing yet.
 	Atomics.add(new Int32Array(buffer), HEAD, 1);
-	ring.noteFile(3n);
+	ring.noteFile(3n, null);
 	const first = ring.takeFrom(0)!;
 	t.deepEqual(
 		first.changes.map(({file}) => file),
@@ -39,9 +42,9 @@ test('an entry that is still being written is not taken, nor what comes behind i
 
 test('more than the ring holds is told as such, and the next lap is taken as the first', t => {
 	const ring = new ChangedRing(createChangedRing());
-	for (let i = 0; i < ENTRIES; i++) ring.noteFile(BigInt(i));
+	for (let i = 0; i < ENTRIES; i++) ring.noteFile(BigInt(i), null);
 	t.is(ring.takeFrom(0)!.changes.length, ENTRIES);
-	ring.noteFile(9999n);
+	ring.noteFile(9999n, null);
 	t.is(ring.takeFrom(0), undefined);
 	t.deepEqual(
 		ring.takeFrom(ENTRIES)!.changes.map(({file}) => file),
@@ -57,7 +60,7 @@ test('one thread takes only whole entries while another writes them', async t =>
 		`const {workerData: d} = require('node:worker_threads');
 		import(d.module).then(({ChangedRing}) => {
 			const ring = new ChangedRing(d.buffer);
-			for (let i = 0; i < d.count; i++) ring.noteFile(BigInt(i), 1n, Buffer.from(String(i).repeat(8)));
+			for (let i = 0; i < d.count; i++) ring.noteFile(BigInt(i), Buffer.from(String(i).repeat(8)));
 		});`,
 		{
 			eval: true,
@@ -73,9 +76,9 @@ test('one thread takes only whole entries while another writes them', async t =>
 	let taken = 0;
 	let torn = 0;
 	while (seen < COUNT) {
-		ring.wait(seen, 1000);
+		await ring.beyond(seen);
 		const got = ring.takeFrom(seen);
-		for (const {file, name} of got?.changes ?? []) if (name.toString() !== String(file).repeat(8)) torn++;
+		for (const {file, path} of got?.changes ?? []) if (path !== String(file).repeat(8)) torn++;
 		taken += got?.changes.length ?? 0;
 		seen = got?.next ?? ring.head;
 	}

@@ -7,10 +7,10 @@ import {ChangedRing, createChangedRing} from '../../../src/copy/changed-ring.ts'
 import {KeptCopies} from '../../../src/copy/kept-copies.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
 
-test('new records are taken over however old they are; missing ones cause a look at the whole tree', async t => {
+test('new records are taken over however old they are; missing ones cause a look at the whole tree', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createChangedRing();
-	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail, onChecked: () => undefined};
+	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail};
 	const overlay = {changed, serveCopy: () => false, serveMount: () => undefined};
 	const copies = new KeptCopies(options, overlay, () => ({
 		state: undefined,
@@ -24,13 +24,9 @@ test('new records are taken over however old they are; missing ones cause a look
 	copies.learn([recordOf('while cut off', 600_000)], true);
 	copies.missed();
 	const {changes} = new ChangedRing(changed).takeFrom(0)!;
-	// The thread does not keep the process alive.
-	const alive = setInterval(() => undefined, 1000);
-	await copies.stop();
-	clearInterval(alive);
 	rmSync(directory, {recursive: true});
 	t.deepEqual(
-		changes.map(({name}) => name.toString()),
-		['recent', 'while cut off', ''],
+		changes.map(({path}) => path),
+		['recent', 'while cut off', null],
 	);
 });

@@ -1,6 +1,6 @@
 /** How often the whole tree is compared with the copy. */
 import test from 'ava';
-import {ScanPace} from '../../../src/copy/follow.ts';
+import {ScanPace} from '../../../src/copy/pace.ts';
 
 /** @returns the rest after a look, in whole seconds */
 const restS = (

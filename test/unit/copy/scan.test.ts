@@ -1,185 +1,189 @@
 /** A look at files that change under it. */
-import test from 'ava';
-import {spawn} from 'node:child_process';
+import test, {type ExecutionContext} from 'ava';
+import {execFileSync, spawn} from 'node:child_process';
 import {once} from 'node:events';
 import * as fs from 'node:fs';
-import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {setTimeout} from 'node:timers/promises';
-import {Scan, UNPACKED_MAX} from '../../../src/copy/scan.ts';
-import {sizeOf} from '../../../src/copy/node.ts';
-import {CopyStore} from '../../../src/copy/store.ts';
-import {type CopyTree, nodeIn, pathsOf, Reachable, treeOf} from '../../../src/copy/tree.ts';
-import {writeIndex} from '../../../src/copy/write-index.ts';
-import {scratchIndex} from '../../support/copy-trees.ts';
+import {type Scan} from '../../../src/copy/scan.ts';
+import {type Draft} from '../../../src/copy/store.ts';
+import {ScratchCopy, until} from '../../support/scratch-copy.ts';
 
-const SMALL = 1;
-const LARGE = 5000;
-
-test('a small file that changes under each reading is taken as it was; the next look finds it changed', t => {
-	const root = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
-	t.teardown(() => fs.rmSync(root, {recursive: true}));
-	const path = join(root, 'hot');
-	const large = join(root, 'large');
-	fs.writeFileSync(path, 'n'.repeat(SMALL));
-	fs.writeFileSync(large, 'n'.repeat(LARGE));
-	const SIZES = [
-		[path, SMALL],
-		[large, LARGE],
-	] as const;
-	const pack: Buffer[] = [];
-	const look = (before: CopyTree | undefined, hot: boolean) => {
-		const scan = new Scan({
-			root: {path: root},
-			limitBytes: 1 << 20,
-			append(bytes) {
-				// The kernel's time moves in ticks, so the size must tell: one byte more, and one less again.
-				if (hot)
-					for (const [file, size] of SIZES)
-						fs.truncateSync(file, fs.statSync(file).size === size ? size + 1 : size);
-				return pack.push(Buffer.from(bytes)) - 1;
-			},
-			live: () => true,
+/** Calls `watch` with each draft of a file, which a scan makes between stat(2) and open(2). */
+const watchDrafts = ({store}: ScratchCopy, watch: (draft: Draft) => void): void => {
+	const withDraft = store.withDraft.bind(store);
+	store.withDraft = async (kind, use) =>
+		withDraft(kind, async draft => {
+			if (kind === 'file') watch(draft);
+			return use(draft);
 		});
-		const tree = scan.all(before);
-		scan.close();
-		return {tree, scan};
-	};
-	const nodeOf = (tree: CopyTree, name: string) =>
-		tree.nodes.get(tree.nodes.get(tree.root)!.children!.get(name) ?? 0n);
-	const hot = look(undefined, true);
-	const taken = nodeOf(hot.tree, 'hot')!;
-	t.is(hot.scan.unsettled, 1);
-	t.regex(pack[taken.content!.offset]!.toString(), /^n/);
-	t.is(sizeOf(taken.statx), taken.content!.length);
-	// Of more than a page it can't be told that it ever was like that.
-	t.is(nodeOf(hot.tree, 'large'), undefined);
-	t.is(hot.scan.unreadable, 1);
-	const settled = look(hot.tree, false);
-	t.is(settled.scan.unsettled, 0);
-	t.is(pack[nodeOf(settled.tree, 'hot')!.content!.offset]!.toString(), fs.readFileSync(path, 'utf8'));
-	t.is(nodeOf(settled.tree, 'large')!.content!.length, fs.statSync(large).size);
+};
+
+test('a small file that changes under each reading is taken as it was; the next look finds it changed', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('hot', 'n');
+	copy.write('large', 'n'.repeat(5000));
+	let isHot = true;
+	watchDrafts(copy, draft => {
+		const write = draft.write.bind(draft);
+		draft.write = async (bytes, offset) => {
+			if (isHot) for (const name of ['hot', 'large']) fs.appendFileSync(copy.at(name), 'n');
+			return write(bytes, offset);
+		};
+	});
+	t.like(await copy.scan(), {unsettled: 1, unreadable: 1});
+	t.regex(copy.read('hot'), /^n+$/);
+	// More than a page may never have been as it was read.
+	t.is(copy.read('large'), 'ENOENT');
+	isHot = false;
+	t.like(await copy.scan(), {unsettled: 0, unreadable: 0});
+	t.deepEqual(copy.copied(), copy.original());
 });
 
+test('a look reads a file again that it has met empty under its temporary name', async t => {
+	const copy = new ScratchCopy(t);
+	for (const name of ['a', 'b']) copy.write(name, '');
+	// In the order of the directory, which readdirSync does not keep.
+	const listing = fs.opendirSync(copy.tree);
+	const [temporary, final] = [listing.readSync()!.name, listing.readSync()!.name];
+	listing.closeSync();
+	copy.write(final, 'old');
+	let files = 0;
+	watchDrafts(copy, () => {
+		if (++files !== 2) return;
+		copy.write(temporary, 'new');
+		fs.renameSync(copy.at(temporary), copy.at(final));
+	});
+	await copy.scan();
+	t.deepEqual([copy.read(temporary), copy.read(final)], ['', 'new']);
+});
+
+for (const [what, times, expected] of [
+	['once: the copy has the newest', 1, 'newest 1'],
+	['before each reading: the copy keeps the previous', Infinity, 'previous'],
+] as const)
+	test(`a name is given to another symbolic link while it is read, ${what}`, async t => {
+		const copy = new ScratchCopy(t);
+		const replace = (target: string): void => {
+			fs.symlinkSync(target, copy.at('new'));
+			// The link keeps the inode number from being used again.
+			fs.linkSync(copy.at('new'), join(copy.tree, '..', target));
+			fs.renameSync(copy.at('new'), copy.at('link'));
+		};
+		replace('previous');
+		await copy.scan();
+		replace('newer');
+		let replaced = 0;
+		watchDrafts(copy, () => {
+			if (replaced < times) replace(`newest ${++replaced}`);
+		});
+		const scan = await copy.scan({}, async each => each.some(['link']));
+		t.is(copy.read('link'), expected);
+		t.is(scan.unreadable, times === 1 ? 0 : 1);
+	});
+
 /** A process that has ended and that its parent does not ask for: `net` in its directory can be opened, but not listed. */
-const endedProcess = async (teardown: (end: () => unknown) => void): Promise<string> => {
+const endedProcess = async (t: ExecutionContext): Promise<string> => {
 	const parent = spawn('sh', ['-c', 'sleep 600 & echo $!; exec sleep 600']);
-	teardown(() => parent.kill());
+	t.teardown(() => void parent.kill());
 	const [output] = (await once(parent.stdout, 'data')) as [Buffer];
 	const pid = Number(output.toString());
-	const until = async (file: string, content: RegExp): Promise<void> => {
-		while (!content.test(fs.readFileSync(file, 'latin1'))) await setTimeout(10);
-	};
 	// A shell would ask for it.
-	await until(`/proc/${parent.pid}/comm`, /^sleep/);
+	await until('exec', () => fs.readFileSync(`/proc/${parent.pid}/comm`, 'latin1').startsWith('sleep'));
 	process.kill(pid);
-	await until(`/proc/${pid}/stat`, /\) Z /);
+	await until('a zombie', () => fs.readFileSync(`/proc/${pid}/stat`, 'latin1').includes(') Z '));
 	return `/proc/${pid}`;
 };
 
 test('a directory that can not be listed is one unreadable name, and the look goes on', async t => {
-	const path = await endedProcess(end => {
-		t.teardown(end);
-	});
+	const path = await endedProcess(t);
 	t.throws(() => fs.readdirSync(join(path, 'net')), {code: 'EINVAL'});
-	const scan = new Scan({root: {path}, limitBytes: 1 << 20, append: () => 0, live: () => true});
-	t.teardown(() => {
-		scan.close();
-	});
-	const {root, nodes} = scan.all(undefined);
-	const names = nodes.get(root)!.children!;
-	t.false(names.has('net'));
-	t.true(names.has('status') && names.has('task'));
+	const copy = new ScratchCopy(t);
+	const root = fs.openSync(path, 'r');
+	t.teardown(() => fs.closeSync(root));
+	const scan = await copy.scan({root});
+	const names = fs.readdirSync(copy.onDisk(''));
+	t.false(names.includes('net'));
+	t.true(names.includes('task'));
 	t.true(scan.unreadable > 0);
 });
 
-test('the pieces of a large file lie one behind the other, whatever is added to the copy during the look', t => {
-	const root = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
-	t.teardown(() => fs.rmSync(root, {recursive: true}));
-	const content = Buffer.alloc(3 << 20, 'content of a file. ');
-	fs.writeFileSync(join(root, 'large'), content);
-	let pack = Buffer.alloc(0);
-	const append = (bytes: Buffer): number => {
-		const at = pack.length;
-		pack = Buffer.concat([pack, bytes]);
-		return at;
-	};
-	const live = (): boolean => append(Buffer.from('reported meanwhile')) >= 0;
-	const scan = new Scan({root: {path: root}, limitBytes: 1 << 30, append, live});
-	const tree = scan.all(undefined);
-	scan.close();
-	const {offset, length} = [...tree.nodes.values()].find(node => node.content !== undefined)!.content!;
-	t.true(pack.subarray(offset, offset + length).equals(content));
+test('a look writes only what has changed, and the look after it finds nothing', async t => {
+	const copy = new ScratchCopy(t);
+	for (const path of ['calm/a', 'busy/a', 'busy/b', 'busy/c']) copy.write(path, 'x');
+	copy.write('large', Buffer.alloc(3 << 20, 'content of a file. '));
+	copy.write('.hekafs/secret', 'not for users');
+	await copy.scan();
+	t.is(copy.read('.hekafs'), 'ENOENT');
+	fs.rmSync(copy.at('.hekafs'), {recursive: true});
+	fs.appendFileSync(copy.at('busy/b'), 'longer');
+	fs.rmSync(copy.at('busy/a'));
+	let written = 0;
+	watchDrafts(copy, () => written++);
+	await copy.scan();
+	t.is(written, 1);
+	t.true(copy.copied().join() === copy.original().join());
+	const size = {files: 7, bytes: (3 << 20) + 'xxxlonger'.length};
+	t.like(await copy.scan(), {changes: 0, ...size});
+	t.like(copy.store, size);
 });
 
-test('a look unpacks only what has changed, and the look after it finds nothing', t => {
-	const root = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
-	t.teardown(() => fs.rmSync(root, {recursive: true}));
-	for (const directory of ['calm', 'busy']) {
-		fs.mkdirSync(join(root, directory));
-		for (const name of ['a', 'b', 'c']) fs.writeFileSync(join(root, directory, name), name);
+test('a renamed directory is moved in the copy; its files are not read again', async t => {
+	const copy = new ScratchCopy(t);
+	for (const path of ['old/a', 'old/sub/b', 'other/c']) copy.write(path, 'x');
+	await copy.scan();
+	fs.renameSync(copy.at('old'), copy.at('other/new'));
+	copy.write('other/new/later', 'y');
+	let written = 0;
+	watchDrafts(copy, () => written++);
+	await copy.scan();
+	t.is(written, 1);
+	t.deepEqual(copy.copied(), copy.original());
+});
+
+test('wherever a scan is stopped, a new directory is whole or absent, and a renamed file has one of its names', async t => {
+	for (let steps = 0, isStopped = true; isStopped; steps++) {
+		const copy = new ScratchCopy(t);
+		for (const path of ['from/file', 'to/other']) copy.write(path, 'content');
+		await copy.scan();
+		fs.renameSync(copy.at('from/file'), copy.at('to/file'));
+		for (const path of ['new/a', 'new/sub/b']) copy.write(path, 'x');
+		let left = steps;
+		const look = async (scan: Scan) => scan.some(['from/file', 'to/file', 'new']);
+		isStopped = await copy.scan({mayGoOn: () => left-- > 0}, look).then(
+			() => false,
+			(error: unknown) => t.like(error, {why: 'stopped'}),
+		);
+		t.true([copy.read('from/file'), copy.read('to/file')].includes('content'), `after ${steps} steps`);
+		t.deepEqual(
+			copy.copied('new'),
+			isStopped && copy.read('new') === 'ENOENT' ? ['ENOENT'] : copy.original('new'),
+		);
+		t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
 	}
-	const ino = (path: string): bigint => fs.statSync(join(root, path), {bigint: true}).ino;
-	const scan = new Scan({root: {path: root}, limitBytes: 1 << 20, append: () => 0, live: () => true});
-	t.teardown(() => {
-		scan.close();
+});
+
+test('a file that is renamed counts once towards the limit', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('a', 'x'.repeat(1000));
+	await copy.scan({limitBytes: 1000});
+	fs.renameSync(copy.at('a'), copy.at('b'));
+	await copy.scan({limitBytes: 1000});
+	t.deepEqual(copy.copied(), copy.original());
+	fs.appendFileSync(copy.at('b'), 'x');
+	t.like(await t.throwsAsync(copy.scan({limitBytes: 1000})), {why: 'too large'});
+	t.is(copy.read('b').length, 1000);
+});
+
+test('a tree that is deeper than a path can be long is copied and removed', async t => {
+	const copy = new ScratchCopy(t);
+	const name = 'n'.repeat(250);
+	execFileSync('bash', ['-ec', `for _ in {1..20}; do mkdir ${name}; cd ${name}; done; printf deep >f`], {
+		cwd: copy.tree,
 	});
-	const facts = {checkedMs: 0, updatedMs: 0, quiet: true, pack: 1, packBytes: 0, filesystem: ''};
-	const index = writeIndex(scratchIndex(t), new Reachable(scan.all(undefined)), facts);
-	t.teardown(() => index.close());
-	const packed = treeOf(index);
-	t.is(scan.all(packed).nodes.size, 0);
-	t.is(scan.changes, 0);
-	const removed = ino('busy/a');
-	fs.appendFileSync(join(root, 'busy/b'), 'longer');
-	fs.rmSync(join(root, 'busy/a'));
-	const changed = scan.all(packed);
-	t.deepEqual(new Set(changed.nodes.keys()), new Set([ino('busy'), ino('busy/b')]));
-	t.is(scan.changes, 2);
-	t.deepEqual([scan.hasFound(removed), scan.hasFound(ino('calm/a'))], [false, true]);
-	const again = scan.all(changed);
-	t.is(scan.changes, 0);
-	t.deepEqual(pathsOf(again, removed), []);
-	t.deepEqual(pathsOf(again, ino('busy/c')), [['busy', 'c']]);
-	t.is(new Reachable(again).contentBytes, 'abc'.length + 'blonger'.length + 'c'.length);
-});
-
-test('a look that finds many new files keeps few of them unpacked, and its tree is the same', t => {
-	const top = fs.mkdtempSync(join(tmpdir(), 'hekafs-scan-'));
-	t.teardown(() => fs.rmSync(top, {recursive: true}));
-	const root = join(top, 'tree');
-	fs.mkdirSync(root);
-	const store = new CopyStore(join(top, 'copy'));
-	const options = {root: {path: root}, limitBytes: 1 << 20, append: () => 0, live: () => true};
-	const [plain, spilling] = [new Scan(options), new Scan({...options, spill: tree => store.spill(tree)})];
-	// Whatever the order of the listing, unchanged directories come before and after a spill.
-	const directories = Array.from({length: 10}, (_, n) => join(root, `d${n}`));
-	for (const directory of directories) {
-		fs.mkdirSync(join(directory, 'calm'), {recursive: true});
-		for (const name of ['calm/same', 'removed', 'changed']) fs.writeFileSync(join(directory, name), name);
-	}
-	const index = store.spill(plain.all(undefined));
-	for (const directory of directories) {
-		fs.mkdirSync(join(directory, 'new'));
-		for (let n = 0; n < UNPACKED_MAX / 4; n++) fs.symlinkSync(`to ${n}`, join(directory, `new/${n}`));
-		fs.appendFileSync(join(directory, 'changed'), '!');
-		fs.linkSync(join(root, 'd0/changed'), join(directory, 'link'));
-		fs.rmSync(join(directory, 'removed'));
-	}
-	const listed = (tree: CopyTree, ino = tree.root, path = ''): string[] => {
-		const {content, target, children = []} = nodeIn(tree, ino)!;
-		const below = [...children].flatMap(([name, child]) => listed(tree, child, `${path}/${name}`));
-		return [`${path} ${ino} ${content?.crc} ${target?.toString()}`, ...below].sort();
-	};
-	const wanted = listed(plain.all(treeOf(index))).join('\n');
-	const tree = spilling.all(treeOf(index));
-	t.true(tree.nodes.size < UNPACKED_MAX, String(tree.nodes.size));
-	t.true(listed(tree).join('\n') === wanted);
-	t.is(spilling.changes, plain.changes, 'a file with many names is read once');
-	const again = store.spill(spilling.all(tree));
-	t.is(spilling.changes, 0);
-	t.true(listed(treeOf(again)).join('\n') === wanted);
-	for (const each of [plain, spilling, index, again]) each.close();
-	t.throws(() => listed(tree), {message: /can't be read/});
-	t.deepEqual(fs.readdirSync(join(top, 'copy')), []);
+	await copy.scan();
+	t.is(copy.read(`${`${name}/`.repeat(20)}f`), 'deep');
+	execFileSync('rm', ['-r', name], {cwd: copy.tree});
+	await copy.scan();
+	t.deepEqual(copy.copied(), copy.original());
+	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
 });

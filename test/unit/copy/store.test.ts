@@ -1,159 +1,108 @@
-/** Where copies lie: what a crash or a bad disk leaves is never taken for a copy. */
-import test, {type ExecutionContext} from 'ava';
+/** The copy on the disk: what a crash or a bad disk leaves is never read as a file. */
+import test from 'ava';
+import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
-import {syncBuiltinESMExports} from 'node:module';
-import {tmpdir} from 'node:os';
 import {join} from 'node:path';
-import {crc32} from 'node:zlib';
-import {CopyIndex} from '../../../src/copy/copy-index.ts';
-import {CopyStore, indexPath, packPath} from '../../../src/copy/store.ts';
-import {TYPE} from '../../../src/copy/node.ts';
-import {type CopyTree, treeOf} from '../../../src/copy/tree.ts';
-import {copyNode, directoryNode} from '../../support/copy-trees.ts';
+import {FACTS, RECORD, TYPE, typeOf} from '../../../src/copy/record.ts';
+import {CopyStore, Draft, recordAt, setRecord} from '../../../src/copy/store.ts';
+import {cstring} from '../../../src/posix/libc.ts';
+import {getxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../../src/posix/xattr.ts';
+import {ScratchCopy} from '../../support/scratch-copy.ts';
 
-const FACTS = {checkedMs: 1, updatedMs: 2, quiet: true, filesystem: '0f9d2a4c-0000-4000-8000-000000000001'};
-
-const scratch = (t: ExecutionContext): string => {
-	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-copy-'));
-	t.teardown(() => fs.rmSync(directory, {recursive: true}));
-	return join(directory, 'copy');
+const flipBit = (path: string, name: typeof RECORD): void => {
+	const bytes = Buffer.alloc(4096);
+	const size = getxattr(cstring(path), name, bytes);
+	bytes[size >> 1]! ^= 1;
+	setxattr(cstring(path), name, bytes.subarray(0, size));
 };
 
-/** Publishes a tree with one file of that content. */
-const publish = (store: CopyStore, text: string, served = 0): void => {
-	const bytes = Buffer.from(text);
-	const content = {offset: store.append(bytes), length: bytes.length, crc: crc32(bytes)};
-	const tree: CopyTree = {
-		root: 1n,
-		nodes: new Map([
-			[1n, directoryNode(1n, new Map([['f', 2n]]))],
-			[2n, copyNode(2n, TYPE.regular, {content})],
-		]),
-	};
-	store.publish(tree, FACTS, served).close();
-};
-
-/** The content of `f` as a new process finds it; undefined: no copy. */
-const reopened = (directory: string): string | undefined => {
-	const store = new CopyStore(directory);
-	const index = store.open();
-	store.close();
-	if (index === undefined) return undefined;
-	const place = index.lookup(index.root(), Buffer.from('f'))!;
-	const {offset, length} = index.content(place);
-	return fs
-		.readFileSync(packPath(directory, index.facts.pack))
-		.subarray(offset, offset + length)
-		.toString();
-};
-
-const published = (t: ExecutionContext, ...texts: string[]): string => {
-	const directory = scratch(t);
-	const store = new CopyStore(directory);
-	t.is(store.open(), undefined);
-	for (const text of texts) publish(store, text);
-	store.close();
-	return directory;
-};
-
-test('the newest copy is there after a restart; directory and files are for root only', t => {
-	const directory = published(t, 'one', 'two');
-	t.is(reopened(directory), 'two');
-	t.is(fs.statSync(directory).mode & 0o777, 0o700);
-	for (const file of fs.readdirSync(directory)) t.is(fs.statSync(join(directory, file)).mode & 0o777, 0o600);
+test('the copy has only directories and regular files, for their owner alone', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('d/program', 'x');
+	fs.chmodSync(copy.at('d/program'), 0o4777);
+	fs.symlinkSync('/etc', copy.at('link'));
+	execFileSync('mkfifo', [copy.at('fifo')]);
+	await copy.scan();
+	const found = execFileSync('find', [copy.directory, '-printf', String.raw`%y %m\n`], {encoding: 'utf8'});
+	t.deepEqual(new Set(found.trim().split('\n')), new Set(['d 700', 'f 600']));
+	t.deepEqual(copy.copied(), copy.original());
+	t.is(
+		copy.withFile('link', ({statx}) => typeOf(statx)),
+		TYPE.symlink,
+	);
 });
 
-test('power lost before the index has its name: the copy before is there, and the next one has room', t => {
-	const directory = published(t, 'one');
-	// Content written, index half written, not renamed.
-	fs.appendFileSync(packPath(directory, 1), 'two');
-	fs.writeFileSync(join(directory, 'index.new'), fs.readFileSync(indexPath(directory, 1)).subarray(0, 100));
-	t.is(reopened(directory), 'one');
-	const store = new CopyStore(directory);
-	store.open();
-	publish(store, 'three');
-	store.close();
-	t.is(reopened(directory), 'three');
+test('a killed process leaves drafts, and version 0.2.0 its index: the next one removes them, and keeps the tree', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('f', 'one');
+	await copy.scan();
+	fs.mkdirSync(join(copy.directory, 'new-0badf00d-1/below'), {recursive: true});
+	for (const name of ['new-0badf00d-2', 'index-7', 'pack-1'])
+		fs.writeFileSync(join(copy.directory, name), 'x');
+	await new CopyStore(copy.directory).prepare();
+	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
+	t.is(copy.read('f'), 'one');
 });
 
-test('power lost after the rename of an index whose bytes are not on the disk: the copy before is there', t => {
-	const directory = published(t, 'one', 'two');
-	fs.truncateSync(indexPath(directory, 2), 50);
-	t.is(reopened(directory), 'one');
-	fs.writeFileSync(indexPath(directory, 9), '');
-	t.is(reopened(directory), 'one');
-	const store = new CopyStore(directory);
-	store.open();
-	// Numbers that were used are never used again: a reader may have one open.
-	t.true(store.serial > 9);
-	store.close();
-});
-
-test('a content that is not as it was written, or not there, makes the copy none', t => {
-	const damaged = published(t, 'content');
-	const bytes = fs.readFileSync(packPath(damaged, 1));
-	bytes[2]! ^= 1;
-	fs.writeFileSync(packPath(damaged, 1), bytes);
-	t.is(reopened(damaged), undefined);
-	const short = published(t, 'content');
-	fs.truncateSync(packPath(short, 1), 3);
-	t.is(reopened(short), undefined);
-	const gone = published(t, 'content');
-	fs.rmSync(packPath(gone, 1));
-	t.is(reopened(gone), undefined);
-});
-
-test('a pack that can not be written anew: the copy stays, and the next one is whole', t => {
-	const directory = published(t, '0'.repeat(9 << 20), '1'.repeat(9 << 20));
-	const store = new CopyStore(directory);
-	store.open();
-	fs.symlinkSync('/absent/pack', packPath(directory, 2));
-	t.throws(() => publish(store, '2'.repeat(9 << 20)), {code: 'ENOENT'});
-	store.forget();
-	t.true(reopened(directory)?.startsWith('1'));
-	publish(store, '3');
-	store.close();
-	t.is(reopened(directory), '3');
-});
-
-test('an index that can not be written after the pack was: the copy stays, and the next one is whole', t => {
-	const directory = published(t, '0'.repeat(9 << 20), '1'.repeat(9 << 20));
-	const store = new CopyStore(directory);
-	const index = store.open()!;
-	fs.symlinkSync('/dev/full', join(directory, 'index.new'));
-	t.throws(() => publish(store, '2'.repeat(9 << 20)), {code: 'ENOSPC'});
-	store.forget();
-	t.false(fs.existsSync(packPath(directory, 2)));
-	fs.rmSync(join(directory, 'index.new'));
-	store.publish(treeOf(index), FACTS, 0);
-	store.close();
-	t.true(reopened(directory)?.startsWith('1'));
-});
-
-test.serial('an index is written to its end, also when the disk takes it in parts', t => {
-	const builtin = process.getBuiltinModule('node:fs');
-	const {writeSync} = builtin;
-	const inParts = (fd: number, bytes: Uint8Array, offset = 0, length = bytes.length - offset, at?: number) =>
-		writeSync(fd, bytes, offset, Math.min(length, 100), at);
-	builtin.writeSync = inParts as typeof writeSync;
-	syncBuiltinESMExports();
-	t.teardown(() => {
-		builtin.writeSync = writeSync;
-		syncBuiltinESMExports();
+for (const [what, damage] of Object.entries({
+	'a changed byte': path => fs.writeFileSync(path, 'contenT'),
+	'a lost end': path => fs.truncateSync(path, 3),
+	'more bytes': path => fs.appendFileSync(path, '\0'),
+	'a changed record': path => flipBit(path, RECORD),
+	'no record': path => void removexattr(cstring(path), RECORD),
+} satisfies Record<string, (path: string) => void>))
+	test(`a file with ${what} gives EIO until a look mends it; the others are read`, async t => {
+		const copy = new ScratchCopy(t);
+		for (const name of ['damaged', 'other']) copy.write(name, 'content');
+		await copy.scan();
+		t.is(copy.read('damaged'), 'content');
+		damage(copy.onDisk('damaged'));
+		t.deepEqual([copy.read('damaged'), copy.read('other')], ['EIO', 'content']);
+		await copy.scan({verifies: true});
+		t.deepEqual(copy.copied(), copy.original());
 	});
-	t.is(reopened(published(t, 'content')), 'content');
+
+test('a directory with a damaged record is copied anew; with damaged facts there is no copy', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('d/f', 'content');
+	await copy.scan();
+	flipBit(copy.onDisk('d'), RECORD);
+	t.is(copy.read('d/f'), 'EIO');
+	await copy.scan();
+	t.is(copy.read('d/f'), 'content');
+	flipBit(copy.onDisk(''), FACTS);
+	t.is(copy.view.facts(), undefined);
+	await copy.scan();
+	t.like(copy.view.facts(), {files: 3, bytes: 7});
 });
 
-test('a copy that is served stays on the disk, with its pack, whatever comes after it', t => {
-	const directory = published(t, 'served');
-	const store = new CopyStore(directory);
-	store.open();
-	const served = store.serial;
-	// Each is large enough for the pack to be written anew.
-	for (let i = 0; i < 6; i++) publish(store, String(i).repeat(9 << 20), served);
-	store.close();
-	const index = CopyIndex.open(indexPath(directory, served))!;
-	t.is(fs.readFileSync(packPath(directory, index.facts.pack)).subarray(0, 6).toString(), 'served');
-	t.true(fs.readdirSync(directory).filter(name => name.startsWith('index-')).length <= 4);
-	t.is(reopened(directory)?.length, 9 << 20);
+test('a file that the disk has no room for leaves its previous version, and no draft', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('f', 'one');
+	await copy.scan();
+	copy.write('f', 'second');
+	const full = fs.openSync('/dev/full', 'w');
+	t.teardown(() => fs.closeSync(full));
+	const withDraft = copy.store.withDraft.bind(copy.store);
+	copy.store.withDraft = async (kind, use) => withDraft(kind, async ({path}) => use(new Draft(full, path)));
+	await t.throwsAsync(copy.scan(), {code: 'ENOSPC'});
+	t.is(copy.read('f'), 'one');
+	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
+});
+
+test("users' extended attributes are kept; more than the disk takes are marked as left out, never shown in part", async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('f', 'content');
+	const name = cstring('user.k');
+	t.is(setxattr(cstring(copy.at('f')), name, Buffer.from('v')), 0);
+	await copy.scan();
+	const xattrs = () =>
+		copy.withFile('f', file => file.xattrs?.map(each => `${each.name.toString()}=${each.value.toString()}`));
+	t.deepEqual(xattrs(), ['user.k=v']);
+	const fd = fs.openSync(copy.onDisk('f'), 'r');
+	t.teardown(() => fs.closeSync(fd));
+	// More than any filesystem takes.
+	setRecord(fd, {...(await recordAt(fd, ''))!, xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}]});
+	t.is(xattrs(), undefined);
+	t.is(copy.read('f'), 'content');
 });

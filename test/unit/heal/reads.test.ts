@@ -12,7 +12,6 @@ const facts = {
 	mountFailed: false,
 	answeredMsAgo: undefined,
 	silentForMs: 2000,
-	isCopyChecked: true,
 	complete: true,
 	ownServer: undefined,
 };
@@ -58,7 +57,4 @@ test('before anything is mounted: the copy when mounting has failed, or has not 
 	t.is(readsFrom({...facts, look: undefined, runningForMs: 100}), 'mount');
 	t.is(readsFrom({...facts, look: undefined, runningForMs: 100, mountFailed: true}), 'copy');
 	t.is(readsFrom({...facts, look: undefined}), 'copy');
-	const unchecked = {...facts, look: undefined, isCopyChecked: false};
-	t.is(readsFrom(unchecked), 'mount', 'there may be a copy in a moment');
-	t.is(readsFrom({...unchecked, mountFailed: true}), 'mount');
 });

@@ -7,7 +7,6 @@ import {type BindingParts, Bindings} from '../../../src/overlay/generations/bind
 import {type Context} from '../../../src/overlay/context.ts';
 import {copyGeneration, copyOf} from '../../../src/overlay/generations/current-root.ts';
 import {copyOperations} from '../../../src/overlay/generations/copy-operations.ts';
-import {CopyView} from '../../../src/overlay/generations/copy-view.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
@@ -19,6 +18,7 @@ import {O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {DIRENT64, nameLengthOf} from '../../../src/posix/names.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
+import {ScratchCopy} from '../../support/scratch-copy.ts';
 
 const caller = {} as Caller;
 const NAMES = Array.from({length: 40}, (_, i) => `f${i}`);
@@ -26,7 +26,7 @@ const WHOLE = ['.', '..', ...NAMES].sort();
 const COPY = copyGeneration(1);
 
 /** Two mounts of the same files, which have different names at the same positions (so does tmpfs), and a copy. */
-const setUp = (t: ExecutionContext) => {
+const setUp = async (t: ExecutionContext) => {
 	const mounts = [NAMES, [...NAMES].reverse()].map(names => {
 		const directory = mkdtempSync('/dev/shm/hekafs-listing-');
 		t.teardown(() => rmSync(directory, {recursive: true}));
@@ -50,16 +50,11 @@ const setUp = (t: ExecutionContext) => {
 	// The casts: listings use no other part of the overlay.
 	const bindings = new Bindings(parts as unknown as BindingParts);
 	const ctx = {...parts, bindings} as unknown as Context;
-	const sorted = [...NAMES].sort().map(name => ({name: Buffer.from(name), place: 1}));
-	const index = {
-		...{root: () => 1, attributes: () => undefined, nameCount: () => sorted.length},
-		nameAt: (_directory: number, position: number) => sorted[position],
-	};
-	const view = new CopyView(undefined);
-	// The cast: a listing asks the index only this.
-	view.open = () => index as unknown as ReturnType<CopyView['open']>;
+	const copied = new ScratchCopy(t);
+	for (const name of NAMES) copied.write(name, '');
+	await copied.scan();
 	const mount = directoryOperations(ctx);
-	const copy = copyOperations(ctx, view, () => 0n);
+	const copy = copyOperations(ctx, copied.view);
 	const fh = handles.open({kind: 'directory', nodeid: ROOT_NODE, fd: openIn(1), generation: 1, flags: 0});
 	/** @returns up to `max` names from that position on, and the next position; or an errno */
 	const list = (from: bigint, max: number): {names: string[]; next: bigint} | number => {
@@ -106,13 +101,13 @@ for (const [where, generations] of Object.entries({
 	'to the copy and back': [1, COPY, COPY, 1],
 	'again and again': [1, 2, COPY, 2, 2, 1, COPY, 2],
 }))
-	test(`a listing has each name once: ${where}`, t => {
-		const {listIn} = setUp(t);
+	test(`a listing has each name once: ${where}`, async t => {
+		const {listIn} = await setUp(t);
 		for (const max of [1, 3, 7, 42, 100]) t.deepEqual(listIn(generations, max), WHOLE, `${max} at a time`);
 	});
 
-test('a listing goes on from an earlier position, and ends with an error where its beginning is not known', t => {
-	const {root, list} = setUp(t);
+test('a listing goes on from an earlier position, and ends with an error where its beginning is not known', async t => {
+	const {root, list} = await setUp(t);
 	const first = list(0n, 5);
 	const second = list(typeof first === 'number' ? 0n : first.next, 5);
 	if (typeof first === 'number' || typeof second === 'number') throw new Error('no names');

@@ -71,7 +71,7 @@ const setUp = (t: ExecutionContext) => {
 		lock,
 		locks: lockOperations(ctx),
 		files: fileOperations(ctx),
-		copy: copyOperations(ctx, new CopyView(undefined), () => 0n),
+		copy: copyOperations(ctx, new CopyView(undefined)),
 		isFree: (start: bigint): boolean => {
 			const found = ofdGetLock(rival, F.WRLCK, start, start);
 			return typeof found !== 'number' && found.type === F.UNLCK;

@@ -1,0 +1,168 @@
+/** A local directory in the place of the mount, its copy, and both as a reader sees them. */
+import * as fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {setTimeout as delay} from 'node:timers/promises';
+import {type ExecutionContext} from 'ava';
+import {ChangedRing, createChangedRing} from '../../src/copy/changed-ring.ts';
+import {CopyFollower, type CopyFollowerOptions} from '../../src/copy/follow.ts';
+import {inoOf, sizeOf, TREE, TYPE, typeOf} from '../../src/copy/record.ts';
+import {Scan, type ScanOptions} from '../../src/copy/scan.ts';
+import {CopyStore} from '../../src/copy/store.ts';
+import {type CopiedFile, CopyView} from '../../src/overlay/generations/copy-view.ts';
+import {errnoName} from '../../src/posix/errno.ts';
+import {close} from '../../src/posix/files.ts';
+import {STATX} from '../../src/posix/statx.ts';
+
+export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
+const DEADLINE_MS = 60_000;
+
+export const until = async (what: string, check: () => boolean): Promise<void> => {
+	for (const end = performance.now() + DEADLINE_MS; !check();) {
+		if (performance.now() > end) throw new Error(`not within ${DEADLINE_MS} ms: ${what}`);
+		await delay(5);
+	}
+};
+
+export class ScratchCopy {
+	/** What is copied. */
+	readonly tree: string;
+	/** Where the copy is kept. */
+	readonly directory: string;
+	readonly view: CopyView;
+	readonly store: CopyStore;
+	readonly #buffer = createChangedRing();
+	readonly ring = new ChangedRing(this.#buffer);
+	readonly #known = new Map<bigint, readonly string[]>();
+	readonly #t: ExecutionContext;
+
+	constructor(t: ExecutionContext) {
+		const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-copy-'));
+		// A follower that was stopped may still be removing its draft.
+		t.teardown(async () => fs.promises.rm(scratch, {recursive: true, force: true, maxRetries: 5}));
+		this.#t = t;
+		this.tree = join(scratch, 'mount');
+		this.directory = join(scratch, 'copy');
+		this.view = new CopyView(this.directory);
+		this.store = new CopyStore(this.directory);
+		fs.mkdirSync(this.tree);
+	}
+
+	/** Of a path from the root, in the tree that is copied. */
+	at(path: string): string {
+		return join(this.tree, path);
+	}
+
+	/** Of a path from the root, on the disk of the copy. */
+	onDisk(path: string): string {
+		return join(this.directory, TREE, path);
+	}
+
+	inoAt(path: string): bigint {
+		return fs.lstatSync(this.at(path), {bigint: true}).ino;
+	}
+
+	/** Writes a file, and makes its directories. */
+	write(path: string, content: string | Buffer): void {
+		fs.mkdirSync(join(this.at(path), '..'), {recursive: true});
+		fs.writeFileSync(this.at(path), content);
+	}
+
+	follower(options: Partial<CopyFollowerOptions> = {}): CopyFollower {
+		const follower = new CopyFollower({
+			directory: this.directory,
+			limitBytes: 1 << 20,
+			lookEveryMs: 3_600_000,
+			ring: this.#buffer,
+			onProblem: problem => this.#t.fail(problem),
+			...options,
+		});
+		this.#t.teardown(async () => follower.stop());
+		return follower;
+	}
+
+	/** Runs a scan; without `use` a look at the whole tree. */
+	async scan(options: Partial<ScanOptions> = {}, use?: (scan: Scan) => Promise<unknown>): Promise<Scan> {
+		const {store} = this;
+		await store.prepare();
+		const root = fs.openSync(this.tree, 'r');
+		const scan = new Scan({
+			root,
+			store,
+			limitBytes: 1 << 30,
+			known: this.#known,
+			mayGoOn: () => true,
+			...options,
+		});
+		try {
+			if (use !== undefined) await use(scan);
+			else if (this.view.facts() !== undefined) await scan.all();
+			else await scan.first({filesystem: FILESYSTEM, checkedMs: 1, updatedMs: 1, quiet: false});
+			return scan;
+		} finally {
+			fs.closeSync(root);
+		}
+	}
+
+	/** Runs `use` with a file of the copy. @returns the name of the error if it can't be opened */
+	withFile<T>(path: string, use: (file: CopiedFile) => T): T | string {
+		let file = this.view.root();
+		for (const name of path.split('/').filter(Boolean)) {
+			if (typeof file === 'number') break;
+			const directory = file;
+			file = this.view.open(directory, Buffer.from(name));
+			close(directory.fd);
+		}
+		if (typeof file === 'number') return errnoName(file);
+		try {
+			return use(file);
+		} finally {
+			close(file.fd);
+		}
+	}
+
+	/** @returns what a reader of the copy gets: the content, or the name of the error */
+	read(path: string): string {
+		return this.withFile(path, file => {
+			const into = Buffer.alloc(sizeOf(file.statx) + 1);
+			const length = this.view.read(file, 0n, into);
+			return length < 0 ? errnoName(length) : into.toString('latin1', 0, length);
+		});
+	}
+
+	/** A line for each name of the tree: path, inode number, mode, links, ctime, content. */
+	original(path = ''): string[] {
+		const stat = fs.lstatSync(this.at(path), {bigint: true});
+		const content = stat.isFile() ? fs.readFileSync(this.at(path), 'latin1') : '';
+		const target = stat.isSymbolicLink() ? fs.readlinkSync(this.at(path)) : '';
+		const names = stat.isDirectory() ? fs.readdirSync(this.at(path)).sort() : [];
+		const line = [path, stat.ino, stat.mode, stat.nlink, stat.ctimeNs, content + target].join(' ');
+		return [line, ...names.flatMap(name => this.original(join(path, name)))];
+	}
+
+	/** The same as a reader of the copy sees it. */
+	copied(path = ''): string[] {
+		return [
+			this.withFile(path, file => {
+				const {statx} = file;
+				const isDirectory = typeOf(statx) === TYPE.directory;
+				const names: string[] = [];
+				if (isDirectory) this.view.list(file, 0n, name => names.push(name.toString()) > 0);
+				const ctimeNs =
+					statx.readBigInt64LE(STATX.ctimeSec) * 1_000_000_000n +
+					BigInt(statx.readUInt32LE(STATX.ctimeSec + 8));
+				const attributes = [
+					inoOf(statx),
+					statx.readUInt16LE(STATX.mode),
+					statx.readUInt32LE(STATX.nlink),
+					ctimeNs,
+				];
+				const below = names.filter(name => name !== '.' && name !== '..').sort();
+				return [
+					[path, ...attributes, isDirectory ? '' : this.read(path)].join(' '),
+					...below.flatMap(name => this.copied(join(path, name))),
+				];
+			}),
+		].flat();
+	}
+}

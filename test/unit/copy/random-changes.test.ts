@@ -1,0 +1,96 @@
+/** Random changes, reported as the overlay reports them while the follower works: a copy that calls itself complete is the same as the tree. */
+import * as fs from 'node:fs';
+import {setTimeout as delay} from 'node:timers/promises';
+import test from 'ava';
+import {O} from '../../../src/posix/files.ts';
+import {SeededRandom} from '../../support/fake-clock.ts';
+import {FILESYSTEM, ScratchCopy, until} from '../../support/scratch-copy.ts';
+
+const FIRST_SEED = Number(process.env['HEKAFS_SEED'] ?? 1);
+const SEEDS = 12;
+const ROUNDS = 15;
+const NAMES = ['a', 'b', 'c'];
+
+/** @returns a function that makes one change, or fails to, and reports it */
+const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: string[]) => {
+	const anyPath = (): string => Array.from({length: 1 + random.below(3)}, () => random.pick(NAMES)).join('/');
+	const report = (path: string, isRenamed = false): void => copy.ring.noteName(Buffer.from(path), isRenamed);
+	const writers: number[] = [];
+	const made = (path: string): void => {
+		// GlusterFS never gives an inode number to a second file; a local filesystem does, unless the first is open.
+		held.push(fs.openSync(copy.at(path), O.PATH | O.NOFOLLOW));
+		report(path);
+	};
+	const reportWrite = (fd: number): void => {
+		const {ino, nlink} = fs.fstatSync(fd, {bigint: true});
+		const path = fs.readlinkSync(`/proc/self/fd/${fd}`).slice(copy.tree.length + 1);
+		copy.ring.noteFile(ino, nlink === 0n || path.endsWith(' (deleted)') ? null : Buffer.from(path));
+	};
+	const changes: Record<string, (path: string, to: string) => void> = {
+		mkdir(path) {
+			fs.mkdirSync(copy.at(path));
+			made(path);
+		},
+		create(path) {
+			writers.push(fs.openSync(copy.at(path), 'ax'));
+			held.push(writers.at(-1)!);
+			report(path);
+		},
+		symlink(path) {
+			fs.symlinkSync('nowhere', copy.at(path));
+			made(path);
+		},
+		append() {
+			if (writers.length === 0) return;
+			const fd = random.pick(writers.slice(-4));
+			fs.writeSync(fd, String(log.length));
+			reportWrite(fd);
+		},
+		link(path, to) {
+			fs.linkSync(copy.at(path), copy.at(to));
+			report(to);
+			report(path);
+		},
+		rename(path, to) {
+			fs.renameSync(copy.at(path), copy.at(to));
+			report(to, true);
+			report(path, true);
+		},
+		remove(path) {
+			(fs.lstatSync(copy.at(path)).isDirectory() ? fs.rmdirSync : fs.unlinkSync)(copy.at(path));
+			report(path);
+		},
+	};
+	const kinds = [...Object.keys(changes), 'mkdir', 'rename', 'rename', 'remove'];
+	return (): void => {
+		const [kind, path, to] = [random.pick(kinds), anyPath(), anyPath()];
+		try {
+			changes[kind]!(path, to);
+			log.push(`${kind} ${path} ${to}`);
+		} catch (error) {
+			if ((error as NodeJS.ErrnoException).syscall === undefined) throw error;
+		}
+	};
+};
+
+for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
+	test(`seed ${seed}`, async t => {
+		const copy = new ScratchCopy(t);
+		const random = new SeededRandom(seed);
+		const held: number[] = [];
+		t.teardown(() => held.forEach(fd => fs.closeSync(fd)));
+		const log: string[] = [];
+		const change = changer(copy, random, held, log);
+		const follower = copy.follower();
+		follower.follow({path: copy.tree}, FILESYSTEM);
+		for (let round = 0; round < ROUNDS; round++) {
+			for (let burst = random.below(4); burst >= 0; burst--) {
+				for (let n = random.below(30); n >= 0; n--) change();
+				// So that changes come while the follower is at work.
+				await delay(random.below(30));
+			}
+			await until('a complete copy', () => follower.isComplete);
+			log.push('complete');
+			t.deepEqual(copy.copied(), copy.original(), log.slice(-60).join('; '));
+		}
+	});
