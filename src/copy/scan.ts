@@ -416,7 +416,8 @@ export class Scan {
 	/**
 	 * Moves a renamed directory within the copy, so that its files need not be read again. It is brought up to date first: under its new name
 	 * nobody must find it half filled.
-	 * @returns undefined when the copy does not have it where it was last met, or the mount still has it there
+	 * @returns undefined when the copy does not have it where it was last met, or the mount has anything there: the move would leave
+	 * that name free until its new owner is read, and for good if the mount is lost meanwhile
 	 */
 	async #movedDirectory(
 		source: number,
@@ -429,9 +430,8 @@ export class Scan {
 		if (from === undefined || `${path}/`.startsWith(`${from}/`)) return undefined;
 		const there = await openBeneath(root, bytesOf(from), O.PATH | O.NOFOLLOW);
 		if (there >= 0) {
-			const statx = await attributesAt(there, '');
 			close(there);
-			if (typeof statx === 'number' || inoOf(statx) === ino) return undefined;
+			return undefined;
 		}
 		const parent = from.slice(0, Math.max(0, from.lastIndexOf('/')));
 		const above = await store.openInTree(parent);

@@ -187,3 +187,22 @@ test('a tree that is deeper than a path can be long is copied and removed', asyn
 	t.deepEqual(copy.copied(), copy.original());
 	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
 });
+
+test('wherever a scan is stopped, a directory that another one has replaced is the old or the new one', async t => {
+	for (let steps = 0, isStopped = true; isStopped; steps++) {
+		const copy = new ScratchCopy(t);
+		copy.write('conf/key', 'old');
+		await copy.scan();
+		copy.write('conf.new/key', 'new');
+		fs.renameSync(copy.at('conf'), copy.at('conf.old'));
+		fs.renameSync(copy.at('conf.new'), copy.at('conf'));
+		let left = steps;
+		const paths = ['conf.old', 'conf', 'conf.new'];
+		const look = async (scan: Scan) => scan.some(paths, new Set(paths));
+		isStopped = await copy.scan({mayGoOn: () => left-- > 0}, look).then(
+			() => false,
+			(error: unknown) => t.like(error, {why: 'stopped'}),
+		);
+		t.regex(copy.read('conf/key'), isStopped ? /^(old|new)$/ : /^new$/, `after ${steps} steps`);
+	}
+});
