@@ -214,8 +214,10 @@ export class Scan {
 			const above: DirectoryPair = directory;
 			try {
 				directory = await this.#enter(above, name);
-				if (directory === undefined && (await this.#name(above, name, false)) !== undefined) {
-					directory = await this.#enter(above, name);
+				// One that is gone stays in the copy until that is reported: it may have a new name, which the copy lacks so far.
+				if (directory === undefined && (await attributesAt(above.source, name)) !== -ERRNO.ENOENT) {
+					if ((await this.#name(above, name, false)) !== undefined)
+						directory = await this.#enter(above, name);
 				}
 			} finally {
 				close(above.source);

@@ -206,3 +206,14 @@ test('wherever a scan is stopped, a directory that another one has replaced is t
 		t.regex(copy.read('conf/key'), isStopped ? /^(old|new)$/ : /^new$/, `after ${steps} steps`);
 	}
 });
+
+test('a directory that has left the way to a reported path stays until its own change is taken over', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('old/key', 'content');
+	await copy.scan();
+	fs.renameSync(copy.at('old'), copy.at('new'));
+	await copy.scan({}, async scan => scan.some(['old/key']));
+	t.is(copy.read('old/key'), 'content');
+	await copy.scan({}, async scan => scan.some(['new', 'old']));
+	t.deepEqual(copy.copied(), copy.original());
+});
