@@ -323,10 +323,11 @@ export class CopyFollower {
 		const reported = this.copyOf(mount.filesystem) && this.#ring.takeFrom(this.#seen);
 		const next = reported?.next ?? this.#ring.head;
 		const later = () => this.#ring.takeFrom(next)?.changes ?? [];
+		const hasOwn = !this.isComplete;
 		let [isFound, isRead] = [false, false];
 		if (reported !== undefined)
 			await this.#scan(mount, async scan => {
-				isFound = await takeOver(scan, this.#known, reported.changes, later);
+				isFound = await takeOver(scan, this.#known, reported.changes, later, hasOwn);
 				isRead = isFound && scan.unreadable + scan.unsettled === 0;
 			});
 		this.#handled(next, isRead);

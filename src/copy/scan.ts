@@ -88,6 +88,8 @@ export class Scan {
 	unreadable = 0;
 	/** Files that changed all the time; the copy has their state at one moment. */
 	unsettled = 0;
+	/** Paths that were not compared, since the mount has no directory above them. */
+	readonly unreached = new Set<string>();
 	/** The names that it has met, and the bytes of their contents. */
 	files = 0;
 	bytes = 0;
@@ -151,7 +153,10 @@ export class Scan {
 		const found = new Map<string, Buffer>();
 		for (const [parent, indexes] of byDirectory(paths)) {
 			const directory = await this.#walkTo(parent);
-			if (directory === undefined) continue;
+			if (directory === undefined) {
+				for (const i of indexes) this.unreached.add(paths[i]!);
+				continue;
+			}
 			try {
 				const own = await this.#attributes(directory);
 				if (typeof own === 'number') await this.#failed(parent, own);

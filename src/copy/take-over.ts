@@ -13,6 +13,7 @@ const pathsOf = (changes: readonly ChangedFile[]): string[] =>
 /**
  * Looks at the reported paths, and at the other names of the files there.
  * @param later gives the changes that were reported since these
+ * @param hasOwn whether users of this node may have made some of them. Other nodes report what became of a directory in their own time
  * @returns false when a change is somewhere else: then the whole tree has to be looked at
  * @throws as `Scan`
  */
@@ -21,6 +22,7 @@ export const takeOver = async (
 	known: KnownPaths,
 	changes: readonly ChangedFile[],
 	later: () => readonly ChangedFile[],
+	hasOwn: boolean,
 ): Promise<boolean> => {
 	// A file that was made and written to is reported by its name and by its number, but read once.
 	const reported = new Set(pathsOf(changes));
@@ -52,5 +54,10 @@ export const takeOver = async (
 	const sought = [...files].filter(isSought);
 	// The look notes where it meets them.
 	for (const ino of sought) known.set(ino, []);
-	return sought.length === 0 && changes.every(({file, path}) => file !== 0n || path !== null);
+	// This node knows a directory by its old path for a while after another node has moved it.
+	const isAstray = (path: string): boolean =>
+		hasOwn && scan.unreached.has(path) && !pathsUpFrom(path).some(each => each !== path && named.has(each));
+	return (
+		sought.length === 0 && changes.every(({file, path}) => file !== 0n || (path !== null && !isAstray(path)))
+	);
 };

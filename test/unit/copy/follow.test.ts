@@ -244,3 +244,25 @@ test('the first look after a start mends what the disk has damaged', async t => 
 	await until('the first look', () => again.isComplete);
 	t.is(copy.read('d/f'), 'one');
 });
+
+test('a name that this node makes in a directory that another node has moved is looked for', async t => {
+	const {copy, follower, facts, report, complete} = await following(t);
+	fs.renameSync(copy.at('d'), copy.at('e'));
+	copy.write('e/new', 'told');
+	report('d/new');
+	copy.ring.noteFile(copy.inoAt('e/new'), Buffer.from('d/new'));
+	await complete();
+	t.is(copy.read('e/new'), 'told');
+	// Not if this node has removed the directory, or if the change is another node's, whose journal will tell the rest.
+	await until('a quiet copy', () => facts().quiet);
+	const {checkedMs} = facts();
+	fs.rmSync(copy.at('e'), {recursive: true});
+	for (const path of ['e/f', 'e/new', 'e']) report(path);
+	await complete();
+	copy.write('last', 'x');
+	follower.changedElsewhere([[Buffer.from('gone/f')], [Buffer.from('last')]]);
+	await until("the other node's changes", () => copy.read('last') === 'x');
+	report('last');
+	await complete();
+	t.is(facts().checkedMs, checkedMs);
+});
