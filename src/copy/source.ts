@@ -152,6 +152,10 @@ const readPage = async (
 	const buffer = Buffer.allocUnsafe(PAGE_BYTES + 1);
 	const got = await pooled.pread(fd, buffer, buffer.length, 0);
 	if (got < 0 || got > PAGE_BYTES) return got < 0 ? got : -ERRNO.EBUSY;
+	const after = await attributesAt(fd, '', true);
+	if (typeof after === 'number') return after;
+	// What was written after a chmod or chown is not for those who could read the file before.
+	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return -ERRNO.EBUSY;
 	const page = buffer.subarray(0, got);
 	await sink.write(page, 0);
 	statx.writeBigUInt64LE(BigInt(got), STATX.size);

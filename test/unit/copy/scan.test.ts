@@ -5,6 +5,7 @@ import {once} from 'node:events';
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {type Scan} from '../../../src/copy/scan.ts';
+import {READINGS} from '../../../src/copy/source.ts';
 import {type Draft} from '../../../src/copy/store.ts';
 import {ScratchCopy, until} from '../../support/scratch-copy.ts';
 
@@ -216,4 +217,21 @@ test('a directory that has left the way to a reported path stays until its own c
 	t.is(copy.read('old/key'), 'content');
 	await copy.scan({}, async scan => scan.some(['new', 'old']));
 	t.deepEqual(copy.copied(), copy.original());
+});
+
+test('a file that changes under each reading does not get its new content with its old mode', async t => {
+	const copy = new ScratchCopy(t);
+	copy.write('key', 'n');
+	fs.chmodSync(copy.at('key'), 0o644);
+	let readings = 0;
+	watchDrafts(copy, draft => {
+		const write = draft.write.bind(draft);
+		draft.write = async (bytes, offset) => {
+			if (++readings === READINGS) fs.chmodSync(copy.at('key'), 0o600);
+			if (readings <= READINGS) fs.appendFileSync(copy.at('key'), readings < READINGS ? 'n' : 'secret');
+			return write(bytes, offset);
+		};
+	});
+	t.like(await copy.scan(), {unsettled: 0, unreadable: 1});
+	t.is(copy.read('key'), 'ENOENT');
 });
