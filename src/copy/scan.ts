@@ -126,7 +126,11 @@ export class Scan {
 		try {
 			await this.#inRoot(async source =>
 				this.#newDirectory(source, '', async draft => {
+					// The facts take their room before the extended attributes of users, which can be left out.
+					const record = (await recordAt(draft.fd, ''))!;
+					setRecord(draft.fd, {...record, xattrs: undefined});
 					setFacts(draft.fd, {...facts, files: this.files, bytes: this.bytes});
+					setRecord(draft.fd, record);
 					await fsync(draft.fd);
 					this.#requireRight();
 					await store.put(draft, top, '', TREE);

@@ -106,3 +106,13 @@ test("users' extended attributes are kept; more than the disk takes are marked a
 	t.is(xattrs(), undefined);
 	t.is(copy.read('f'), 'content');
 });
+
+test("a first copy is made however little room the root's extended attributes leave for its facts", async t => {
+	// ext4 has one block for all of them.
+	for (let bytes = 3500; bytes <= 3900; bytes += 100) {
+		const copy = new ScratchCopy(t);
+		t.is(setxattr(cstring(copy.tree), cstring('user.k'), Buffer.alloc(bytes)), 0);
+		await copy.scan();
+		t.like(copy.view.facts(), {files: 1});
+	}
+});
