@@ -88,7 +88,10 @@ export class CopyFollower {
 
 	constructor(options: CopyFollowerOptions) {
 		this.#o = options;
-		this.#store = new CopyStore(options.directory);
+		this.#store = new CopyStore(options.directory, () => {
+			// Not only at the end of a scan: it may take minutes, or hang with the mount.
+			if (this.#mount !== undefined) this.#update(this.#mount, {updatedMs: Date.now(), quiet: false});
+		});
 		this.#ring = new ChangedRing(options.ring);
 		this.#pace = new ScanPace(options.lookEveryMs);
 		this.#seen = this.#ring.head;

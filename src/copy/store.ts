@@ -107,6 +107,7 @@ export class Draft {
  */
 export class CopyStore {
 	readonly #directory: string;
+	readonly #onChanged: () => void;
 	/** Names beside the tree begin with this. All others there were left by an earlier process. */
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
 	#drafts = 0;
@@ -116,8 +117,10 @@ export class CopyStore {
 	files = 0;
 	bytes = 0;
 
-	constructor(directory: string) {
+	/** @param onChanged called whenever there is more to sync */
+	constructor(directory: string, onChanged = (): void => undefined) {
 		this.#directory = directory;
+		this.#onChanged = onChanged;
 	}
 
 	/** Makes the directory, for root alone, and removes what earlier processes have left beside the tree. */
@@ -200,6 +203,7 @@ export class CopyStore {
 	/** Notes that a directory of the tree has to be synced. */
 	changed(path: string): void {
 		this.#unsynced.add(path);
+		this.#onChanged();
 	}
 
 	/** Brings the changes so far to the disk, and after them the facts that describe them. */

@@ -266,3 +266,15 @@ test('a name that this node makes in a directory that another node has moved is 
 	await complete();
 	t.is(facts().checkedMs, checkedMs);
 });
+
+test('a copy that is left in the middle of a look does not call itself quiet', async t => {
+	const {copy, follower} = await following(t);
+	await follower.stop();
+	t.like(copy.view.facts(), {quiet: true});
+	for (let i = 0; i < 200; i++) copy.write(`d/${i}`, 'x');
+	follower.follow({path: copy.tree}, FILESYSTEM);
+	follower.changedElsewhere([[null]]);
+	await until('some of the files', () => fs.readdirSync(copy.onDisk('d')).length > 1);
+	await follower.stop();
+	t.like(copy.view.facts(), {quiet: false});
+});
