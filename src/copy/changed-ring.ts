@@ -44,7 +44,7 @@ export class ChangedRing {
 		this.#note(0n, path, isRenamed);
 	}
 
-	/** A file was changed. Any thread; never waits. @param path where it was last seen; null: it has lost that name */
+	/** A file was changed. Any thread; never waits. @param path where it was last seen; null: it has lost that name, or may soon */
 	noteFile(file: bigint, path: Uint8Array | null): void {
 		this.#note(file, path, false);
 	}

@@ -30,6 +30,9 @@ export const takeOver = async (
 	const siblings = [...known.values()].filter(
 		paths => paths.length > 1 && paths.flatMap(pathsUpFrom).some(path => reported.has(path)),
 	);
+	// Scans note where they meet these: the next change will be reported without a path, too.
+	for (const {file, path} of changes)
+		if (file !== 0n && path === null && known.get(file) === undefined) known.set(file, []);
 	const found = await scan.some([...reported], new Set(pathsOf(changes.filter(({isRenamed}) => isRenamed))));
 	const written = new Map(changes.filter(({file}) => file !== 0n).map(({file, path}) => [file, path]));
 	const linked = [...found.values()].filter(statx => linksOf(statx) > 1).map(inoOf);

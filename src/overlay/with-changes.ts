@@ -91,6 +91,11 @@ class ChangeNotifier {
 		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), this.pathOf(nodeid));
 	}
 
+	/** This node knows one name of a file. If that is removed, the copy must find the others by the file's number. */
+	copyLinked(result: unknown, nodeid: number): void {
+		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), null);
+	}
+
 	/** @param isExclusive only one of several clients can make the name */
 	made<T>(
 		caller: Caller,
@@ -195,6 +200,7 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		changes.copyName(result, paths.to);
 		// Its number of links has changed.
 		if (paths.path !== null) changes.copyName(result, paths.path);
+		changes.copyLinked(result, nodeid);
 		return result;
 	},
 });

@@ -278,3 +278,19 @@ test('a copy that is left in the middle of a look does not call itself quiet', a
 	await follower.stop();
 	t.like(copy.view.facts(), {quiet: false});
 });
+
+test('a file that is written to after it has lost one of two names is taken over under the other', async t => {
+	const {copy, report, complete} = await following(t);
+	const ino = copy.inoAt('d/f');
+	// The follower never sees it with both.
+	fs.linkSync(copy.at('d/f'), copy.at('g'));
+	for (const path of ['g', 'd/f']) report(path);
+	copy.ring.noteFile(ino, null);
+	fs.rmSync(copy.at('d/f'));
+	report('d/f');
+	await complete();
+	copy.write('g', 'second');
+	copy.ring.noteFile(ino, null);
+	await complete();
+	t.is(copy.read('g'), 'second');
+});

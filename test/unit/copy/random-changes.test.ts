@@ -50,6 +50,7 @@ const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: s
 			fs.linkSync(copy.at(path), copy.at(to));
 			report(to);
 			report(path);
+			copy.ring.noteFile(copy.inoAt(to), null);
 		},
 		rename(path, to) {
 			fs.renameSync(copy.at(path), copy.at(to));

@@ -98,7 +98,7 @@ test('the journal and the copy hear of each change; of one that failed only the 
 			['rename 0', 'copy other', 'copy new', 'on the servers'],
 			'rename -5',
 		],
-		[ops => ops.link(CALLER, 2, 1, NAME), ['link 0', 'copy new', 'copy file'], 'link -5'],
+		[ops => ops.link(CALLER, 2, 1, NAME), ['link 0', 'copy new', 'copy file', 'copy file'], 'link -5'],
 		[ops => ops.write(CALLER, 2, 7, 0n, 0, NAME, false), ['wrote', 'copy file'], 'write -5'],
 		[ops => ops.open(CALLER, 2, O.WRONLY | O.TRUNC, false), ['truncate 0', 'copy file'], 'truncate -5'],
 		[ops => ops.removexattr(CALLER, 2, NAME), ['removexattr 0', 'copy file'], 'removexattr -5'],
