@@ -15,12 +15,15 @@ entries=("${entries[@]/%/.js}")
 # Modules that are written in CommonJS call it.
 require="import {createRequire as requireFrom} from 'node:module'; const require = requireFrom(import.meta.url);"
 
-rm -rf dist/bin.new
 # koffi stays a package: it loads its native part from there. That of msgpackr is optional, and looking for it takes child_process and
 # all that belongs to it along, into each thread.
-node_modules/.bin/esbuild "${entries[@]/#/dist/src/}" --bundle --splitting --format=esm --platform=node --target=node20.19 \
-	--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --out-extension:.js=.mjs \
-	--outdir=dist/bin.new --log-level=warning
+bundle() {
+	node_modules/.bin/esbuild "$@" --bundle --splitting --format=esm --platform=node --target=node20.19 --log-level=warning \
+		--external:koffi --alias:msgpackr=msgpackr/pack "--banner:js=$require" --entry-names='[name]' --out-extension:.js=.mjs
+}
+
+rm -rf dist/bin.new
+bundle "${entries[@]/#/dist/src/}" --outdir=dist/bin.new
 # One character beyond Latin-1, and V8 keeps all of a file with two bytes for each: in every thread that loads it. Comments have them.
 sed -i -E '/^ *(\/\*|\*|\/\/)/s/[^\x00-\x7F]/-/g' dist/bin.new/*.mjs
 if grep -nP '[^\x00-\xFF]' dist/bin.new/*.mjs; then
@@ -47,3 +50,7 @@ END
 chmod +x dist/bin.new/{hekafsd,hfs-config}.js
 rm -rf dist/bin
 mv dist/bin.new dist/bin
+
+# Native tests start this overlay more than a hundred times. Its threads are those of hekafsd.
+bundle dist/native-tests/support/overlay-process.js --outdir=dist/native-tests/bin
+ln -sfr dist/bin/{serving-thread,root-thread,echo-process}.mjs dist/native-tests/bin/

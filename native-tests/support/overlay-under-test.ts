@@ -10,7 +10,8 @@ import {type Deadlines} from '../../src/overlay/deadlines.ts';
 import {type ChildResult, run} from './child.ts';
 import {PATIENCE_MS, waitFor} from './wait-for.ts';
 
-const PROGRAM = fileURLToPath(new URL('overlay-process.js', import.meta.url));
+/** What scripts/bundle.sh makes of overlay-process.ts. */
+const PROGRAM = fileURLToPath(new URL('../bin/overlay-process.mjs', import.meta.url));
 
 export interface OverlayStatsAnswer {
 	readonly nodes: number;
