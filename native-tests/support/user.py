@@ -5,7 +5,7 @@ Says "uses", then works until SIGTERM. Prints a line for each operation that fai
 "rounds N longest S": the longest time of one operation, in seconds. With EIO_IS_ALLOWED in the environment an operation may fail with EIO.
 With "rests" it works a quarter of the time, which leaves the processors to the replacement; after SIGUSR1 it works without rest for a second.
 """
-import ctypes, errno, mmap, os, signal, sys, time
+import ctypes, errno, mmap, os, signal, struct, sys, time
 
 directory = sys.argv[1]
 may_fail = 'EIO_IS_ALLOWED' in os.environ
@@ -14,6 +14,25 @@ signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
 
+libc = ctypes.CDLL(None, use_errno=True)
+# Three pages of a listing.
+NAMES = [str(n).rjust(250, '0') for n in range(30)]
+
+
+def next_page(fd):
+    """os.scandir would ask for 32 KiB, so it would take hundreds of files to leave some for later."""
+    page = ctypes.create_string_buffer(4096)
+    size = libc.getdents64(fd, page, len(page))
+    if size < 0:
+        raise OSError(ctypes.get_errno(), 'getdents64')
+    found, at = [], 0
+    while at < size:
+        # struct linux_dirent64: the length of the record is at 16, the name at 19.
+        found.append(ctypes.string_at(ctypes.addressof(page) + at + 19).decode())
+        at += struct.unpack_from('H', page, at + 16)[0]
+    return found
+
+
 os.makedirs(f'{directory}/work/below')
 os.chdir(f'{directory}/work')
 log = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
@@ -21,16 +40,15 @@ with open('removed', 'w') as file:
     file.write('still here\n')
 removed = os.open('removed', os.O_RDWR)
 os.unlink('removed')
-for n in range(300):
-    open(f'below/{n}', 'w').close()
-listed = os.scandir('below')
-names = [next(listed).name for _ in range(10)]
+for name in NAMES:
+    open(f'below/{name}', 'w').close()
+listed = os.open('below', os.O_RDONLY | os.O_DIRECTORY)
+names = next_page(listed)
 with open('map', 'wb') as file:
     file.write(b'\0' * 4096)
 mapped = os.open('map', os.O_RDWR)
 memory = mmap.mmap(mapped, 4096)
 IN_CREATE = 0x100
-libc = ctypes.CDLL(None)
 watch = libc.inotify_init1(os.O_NONBLOCK)
 libc.inotify_add_watch(watch, b'below', IN_CREATE)
 acknowledged = []
@@ -66,7 +84,7 @@ def change_memory(n):
 OPERATIONS = [
     append,
     lambda n: expect(os.pread(removed, 100, 0), b'still here\n'),
-    lambda n: os.stat('below/299'),
+    lambda n: os.stat(f'below/{NAMES[-1]}'),
     replace,
     change_memory,
     lambda n: os.fsync(log),
@@ -89,13 +107,14 @@ while not ended:
         longest = max(longest, time.monotonic() - began)
     rounds += 1
     now = time.monotonic()
-    # Never as long as a replacement takes: each one finds an operation that waits for it.
-    rest = min(0.3, 3 * (now - round_began)) if rests and now > hurries_until else 0
+    # Not as long as a replacement, which takes ten times the work of a round: each one finds an operation that waits for it.
+    rest = min(1, 3 * (now - round_began)) if rests and now > hurries_until else 0
     if signal.sigtimedwait([signal.SIGUSR1], max(0.01, rest)):
         hurries_until = time.monotonic() + 1
-names += [entry.name for entry in listed]
-if sorted(names, key=int) != [str(n) for n in range(300)]:
-    print(f'listed {len(names)} names of 300')
+while page := next_page(listed):
+    names += page
+if sorted(names) != ['.', '..', *NAMES]:
+    print(f'listed {len(names) - 2} names of {len(NAMES)}')
 with open('log') as file:
     lines = [int(line) for line in file]
 if lines != sorted(set(lines)) or not set(acknowledged) <= set(lines) <= set(range(rounds)):
