@@ -5,11 +5,15 @@ import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const KINDS = ['fcntl', 'fcntl-range', 'fcntl-shared', 'flock', 'flock-shared'];
-const DIRECTORY = `${ROOT}/locks`;
+const twoServers = sharedCluster(3, 2);
+const threeServers = sharedCluster(3);
+/** Each test has one of its own; this is the number of the last. */
+let directories = 0;
 
 /** Of which kinds a program has said something. */
 const saidBy = (program: HostProcess): readonly string[] =>
@@ -30,7 +34,8 @@ const untilAll = async (program: HostProcess, what: string): Promise<void> => {
 
 /** The holder may be told a moment before the log. */
 const untilLogged = async (cluster: Cluster, host: Host): Promise<void> => {
-	const isLogged = (): boolean => cluster.outputOf(host).includes('a lock of locks/flock is lost');
+	const isLogged = (): boolean =>
+		cluster.outputOf(host).includes(`a lock of locks-${directories}/flock is lost`);
 	await waitFor(isLogged, {what: 'the log says that the lock is lost'});
 };
 
@@ -45,11 +50,16 @@ const checkNotBoth = (t: ExecutionContext, holder: HostProcess, rival: HostProce
 		);
 };
 
-const start = async (host: Host, ...words: readonly [string, ...string[]]): Promise<HostProcess> => {
-	const [what, ...more] = words;
-	const program = await host.spawn(['python3', locksPath, what, DIRECTORY, ...more]);
-	await program.waitForOutput(/^(held|tries|waiting)$/m);
-	return program;
+/** Makes a directory for one test. @returns a function that starts locks.py in it, which is killed when the test ends */
+const starterFor = async (t: ExecutionContext, maker: Host) => {
+	const directory = `${ROOT}/locks-${++directories}`;
+	await maker.run(['mkdir', directory]);
+	return async (host: Host, what: string, ...more: readonly string[]): Promise<HostProcess> => {
+		const program = await host.spawn(['python3', locksPath, what, directory, ...more]);
+		t.teardown(async () => program[Symbol.asyncDispose]());
+		await program.waitForOutput(/^(held|tries|waiting)$/m);
+		return program;
+	};
 };
 
 /** As an upgrade does: the next server's turn comes when the one before says that all is well. */
@@ -77,7 +87,7 @@ const keepsLocks = async (
 	restarted: readonly Host[],
 ): Promise<void> => {
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.run(['mkdir', DIRECTORY]);
+	const start = await starterFor(t, h1);
 	const holder = await start(h1, 'hold');
 	const rivals = [await start(h2, 'rival'), await start(h3, 'rival')];
 	const waiting = [await start(h2, 'wait', 'flock'), await start(h3, 'wait', 'fcntl')];
@@ -91,46 +101,10 @@ const keepsLocks = async (
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
-nativeTest(NEEDS, 'three servers are restarted one after the other: locks are kept', async t => {
-	await using cluster = await Cluster.serving(3);
-	await keepsLocks(
-		t,
-		cluster,
-		[1, 2, 3, 1].map(number => cluster.host(number)),
-	);
-});
-
-nativeTest(NEEDS, 'two servers are restarted one after the other: locks are kept', async t => {
-	await using cluster = await Cluster.serving(3, 2);
-	// The third node had not joined yet when the second began to serve.
-	const held = await cluster.host(1).shell('cd /var/lib/hekafs/bricks/*/.hekafs && ls -d keep-loc* || true');
-	t.is(held, '', 'new locks are granted at once');
-	await keepsLocks(
-		t,
-		cluster,
-		[1, 2, 1].map(number => cluster.host(number)),
-	);
-});
-
-nativeTest(NEEDS, 'a node that was cut off has lost its locks, and is told', async t => {
-	await using cluster = await Cluster.serving(3);
-	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.run(['mkdir', DIRECTORY]);
-	const holder = await start(h1, 'hold');
-	const rival = await start(h2, 'rival');
-	await h1.partition();
-	await untilAll(rival, 'others get the locks');
-	await h1.healNet();
-	await untilAll(holder, 'the holder is told');
-	checkNotBoth(t, holder, rival);
-	t.regex(holder.output(), /^flock EBADFD /m);
-	await untilLogged(cluster, h1);
-});
-
 nativeTest(NEEDS, 'the only server is restarted: the holder is told', async t => {
 	await using cluster = await Cluster.serving(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await h1.run(['mkdir', DIRECTORY]);
+	const start = await starterFor(t, h1);
 	const holder = await start(h2, 'hold');
 	const rival = await start(h1, 'rival');
 	t.deepEqual(saidBy(rival), []);
@@ -139,28 +113,10 @@ nativeTest(NEEDS, 'the only server is restarted: the holder is told', async t =>
 	checkNotBoth(t, holder, rival);
 });
 
-nativeTest(
-	NEEDS,
-	'the second of two servers is off and the first is restarted: the holder is told',
-	async t => {
-		await using cluster = await Cluster.serving(3, 2);
-		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.run(['mkdir', DIRECTORY]);
-		const holder = await start(h3, 'hold');
-		const rival = await start(h1, 'rival');
-		await h2.powerOff();
-		await untilSentinel(h3, 'degraded', true);
-		t.deepEqual([...saidBy(holder), ...saidBy(rival)], [], 'the first server knows the locks');
-		h1.kill(h1.processes('--process-name brick')[0]!.pid);
-		await untilAll(holder, 'the holder is told');
-		checkNotBoth(t, holder, rival);
-	},
-);
-
 nativeTest(NEEDS, 'the server set is changed: locks are kept', async t => {
 	await using cluster = await Cluster.serving(4, 1);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
-	await h1.run(['mkdir', DIRECTORY]);
+	const start = await starterFor(t, h1);
 	const holder = await start(h4, 'hold');
 	const rivals = [await start(h1, 'rival'), await start(h3, 'rival')];
 	for (const [host, word] of [
@@ -181,7 +137,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.serving(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.run(['mkdir', DIRECTORY]);
+		const start = await starterFor(t, h1);
 		const holder = await start(h3, 'hold');
 		const rival = await start(h1, 'rival');
 		cluster.daemon(h3).signal('SIGSTOP');
@@ -202,7 +158,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.serving(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.run(['mkdir', DIRECTORY]);
+		const start = await starterFor(t, h1);
 		const holder = await start(h3, 'hold');
 		const rival = await start(h1, 'rival');
 		await h3.partition();
@@ -218,3 +174,57 @@ nativeTest(
 		checkNotBoth(t, holder, rival);
 	},
 );
+
+nativeTest(NEEDS, 'two servers are restarted one after the other: locks are kept', async t => {
+	const cluster = await twoServers(t);
+	// The third node had not joined yet when the second began to serve.
+	const held = await cluster.host(1).shell('cd /var/lib/hekafs/bricks/*/.hekafs && ls -d keep-loc* || true');
+	t.is(held, '', 'new locks are granted at once');
+	await keepsLocks(
+		t,
+		cluster,
+		[1, 2, 1].map(number => cluster.host(number)),
+	);
+});
+
+nativeTest(
+	NEEDS,
+	'the second of two servers is off and the first is restarted: the holder is told',
+	async t => {
+		const cluster = await twoServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const start = await starterFor(t, h1);
+		const holder = await start(h3, 'hold');
+		const rival = await start(h1, 'rival');
+		await h2.powerOff();
+		await untilSentinel(h3, 'degraded', true);
+		t.deepEqual([...saidBy(holder), ...saidBy(rival)], [], 'the first server knows the locks');
+		h1.kill(h1.processes('--process-name brick')[0]!.pid);
+		await untilAll(holder, 'the holder is told');
+		checkNotBoth(t, holder, rival);
+	},
+);
+
+nativeTest(NEEDS, 'a node that was cut off has lost its locks, and is told', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	const start = await starterFor(t, h1);
+	const holder = await start(h1, 'hold');
+	const rival = await start(h2, 'rival');
+	await h1.partition();
+	await untilAll(rival, 'others get the locks');
+	await h1.healNet();
+	await untilAll(holder, 'the holder is told');
+	checkNotBoth(t, holder, rival);
+	t.regex(holder.output(), /^flock EBADFD /m);
+	await untilLogged(cluster, h1);
+});
+
+nativeTest(NEEDS, 'three servers are restarted one after the other: locks are kept', async t => {
+	const cluster = await threeServers(t);
+	await keepsLocks(
+		t,
+		cluster,
+		[1, 2, 3, 1].map(number => cluster.host(number)),
+	);
+});

@@ -1,37 +1,15 @@
 /** Each hekafsd of a cluster is replaced, by an upgrade or after a crash, and nobody notices. */
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {type Host} from '../support/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
 import {WHILE_KILLED} from '../support/python.ts';
 import {goesOnWhile, killAndStart} from '../support/replacing.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {sharedCluster} from '../support/shared-cluster.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const ROUNDS = 2;
-
-nativeTest(
-	[...LAB, 'gluster', 'inotify'],
-	'hekafsd is replaced on one node after the other: files stay open, locks stay with their holders',
-	async t =>
-		goesOnWhile(t, ROUNDS, async (_cluster, host) => {
-			await config(host, 'reload');
-			await untilSentinel(host, 'healthy', true);
-		}),
-);
-
-nativeTest(
-	[...LAB, 'gluster', 'inotify'],
-	'kill -9 of one hekafsd after the other: the same holds',
-	async t =>
-		goesOnWhile(
-			t,
-			ROUNDS,
-			async (cluster, host) => {
-				await killAndStart(cluster, host);
-				await untilSentinel(host, 'healthy', true);
-			},
-			WHILE_KILLED,
-		),
-);
+const threeServers = sharedCluster(3);
 
 nativeTest(
 	[...LAB, 'gluster'],
@@ -65,5 +43,28 @@ nativeTest(
 			[user, holder, rival].map(program => program.output()),
 			['open\none\ntwo\n', 'held\n', 'tries\n'],
 		);
+	},
+);
+
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'hekafsd is replaced on one node after the other: files stay open, locks stay with their holders',
+	async t =>
+		goesOnWhile(t, await threeServers(t), ROUNDS, async host => {
+			await config(host, 'reload');
+			await untilSentinel(host, 'healthy', true);
+		}),
+);
+
+nativeTest(
+	[...LAB, 'gluster', 'inotify'],
+	'kill -9 of one hekafsd after the other: the same holds',
+	async t => {
+		const cluster = await threeServers(t);
+		const replace = async (host: Host): Promise<void> => {
+			await killAndStart(cluster, host);
+			await untilSentinel(host, 'healthy', true);
+		};
+		await goesOnWhile(t, cluster, ROUNDS, replace, WHILE_KILLED);
 	},
 );

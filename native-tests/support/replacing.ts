@@ -1,40 +1,44 @@
 /** Replaces each hekafsd of a cluster while programs on three nodes have all kinds of things open. */
 import type {ExecutionContext} from 'ava';
-import {Cluster, ROOT, statusOf} from './cluster.ts';
+import {type Cluster, ROOT, statusOf} from './cluster.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {locksPath, userPath} from './programs.ts';
 import {EVENT_FORMAT, Watching} from './watching.ts';
 
+let uses = 0;
+
 /**
  * Nobody may notice: no operation fails, no line is lost or written twice, and locks stay with their holders at every moment.
+ * @param cluster of three servers; no program of this function runs there afterwards
  * @param replace replaces the hekafsd of a host, and waits until the next one serves
  * @param env of the programs
  */
 export const goesOnWhile = async (
 	t: ExecutionContext,
+	cluster: Cluster,
 	rounds: number,
-	replace: (cluster: Cluster, host: Host) => Promise<void>,
+	replace: (host: Host) => Promise<void>,
 	env: Readonly<Record<string, string>> = {},
 ): Promise<void> => {
-	await using cluster = await Cluster.serving(3);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.run(['mkdir', `${ROOT}/locks`, `${ROOT}/one`, `${ROOT}/two`, `${ROOT}/watched`]);
+	const top = `${ROOT}/use-${++uses}`;
+	await h1.run(['mkdir', top, `${top}/locks`, `${top}/one`, `${top}/two`, `${top}/watched`]);
 	const begin = async (host: Host, ...argv: readonly string[]): Promise<HostProcess> => {
 		const program = await host.spawn(['python3', ...argv], env);
 		await program.waitForOutput(/^(uses|held|tries|waiting)$/m);
 		return program;
 	};
 	const users = await Promise.all([
-		begin(h1, userPath, `${ROOT}/one`, 'rests'),
-		begin(h3, userPath, `${ROOT}/two`, 'rests'),
+		begin(h1, userPath, `${top}/one`, 'rests'),
+		begin(h3, userPath, `${top}/two`, 'rests'),
 	]);
-	const holder = await begin(h1, locksPath, 'hold', `${ROOT}/locks`);
-	const rival = await begin(h2, locksPath, 'rival', `${ROOT}/locks`);
-	const waiting = await begin(h3, locksPath, 'wait', `${ROOT}/locks`, 'flock');
-	const watcher = await h2.spawn(['inotifywait', '-m', '--format', EVENT_FORMAT, `${ROOT}/watched`]);
+	const holder = await begin(h1, locksPath, 'hold', `${top}/locks`);
+	await using rival = await begin(h2, locksPath, 'rival', `${top}/locks`);
+	const waiting = await begin(h3, locksPath, 'wait', `${top}/locks`, 'flock');
+	await using watcher = await h2.spawn(['inotifywait', '-m', '--format', EVENT_FORMAT, `${top}/watched`]);
 	await watcher.waitForOutput(/Watches established/);
-	const watching = new Watching(() => watcher.output(), ROOT);
+	const watching = new Watching(() => watcher.output(), top);
 	const mounts = async (): Promise<readonly number[]> =>
 		Promise.all(cluster.lab.hosts.map(async host => (await statusOf(host)).gate.generation));
 	const before = await mounts();
@@ -42,10 +46,10 @@ export const goesOnWhile = async (
 		for (const host of cluster.lab.hosts) {
 			// Right before: h2 may hear of it only from its next hekafsd.
 			const name = `watched/${round}-${host.name}`;
-			await h3.run(['touch', `${ROOT}/${name}`]);
+			await h3.run(['touch', `${top}/${name}`]);
 			// So that an operation is under way when hekafsd ends.
 			for (const user of users) user.signal('SIGUSR1');
-			await replace(cluster, host);
+			await replace(host);
 			await watching.until([`CREATE ${name}`]);
 			const said = [holder, rival, waiting].map(program => program.output());
 			t.deepEqual(said, ['held\n', 'tries\n', 'waiting\n'], cluster.outputOf(host).slice(-4000));
