@@ -35,6 +35,8 @@ MAKING = {
     'rename a file to it': moved_to('file'),
     'rename a directory to it': moved_to('directory'),
 }
+# What they need beside the name: something of that kind, which has the kind for a name.
+NEEDS = {'link': 'file', 'rename a file to it': 'file', 'rename a directory to it': 'directory'}
 # For a second the kernel decides by what it remembers to be a file or a directory, as on every GlusterFS mount: not all go with all.
 USING = {
     'unlink': (os.unlink, ('file',)),
@@ -75,12 +77,11 @@ def kind_of(path):
         return name_of(error)
 
 
-def outcome(directory, other, was, now, act):
+def outcome(directory, other, was, now, act, needed):
     """In a directory of its own, which `other` has made a moment ago."""
     path = f'{directory}/name'
     os.mkdir(other)
-    KINDS['file'][0](f'{other}/file')
-    KINDS['directory'][0](f'{other}/directory')
+    KINDS[needed][0](f'{other}/{needed}')
     KINDS[was][0](f'{other}/name')
     kind_of(path)
     KINDS[was][1](f'{other}/name')
@@ -125,8 +126,9 @@ def main():
     ]
     wrong = {}
     for n, (was, now, name, act) in enumerate(cases):
-        right = outcome(f'{plain}/{n}', f'{plain}/{n}', was, now, act)
-        found = outcome(f'{directory}/{n}', f'{other}/{n}', was, now, act)
+        needed = NEEDS.get(name, 'nothing')
+        right = outcome(f'{plain}/{n}', f'{plain}/{n}', was, now, act, needed)
+        found = outcome(f'{directory}/{n}', f'{other}/{n}', was, now, act, needed)
         # The path has changed under who walked it: true, and what any GlusterFS mount may say where there is an error anyway.
         if found[0] == 'ESTALE' and right[0] != 'done':
             found[0] = right[0]
