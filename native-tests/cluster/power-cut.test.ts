@@ -85,7 +85,7 @@ const LAST = [
 	'printf x | dd of=saved conv=notrunc status=none',
 	'printf y | dd of=saved conv=notrunc status=none',
 ] as const;
-const BRICK_LOOK = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@ ' \( -type f -exec md5sum {} \; -o -printf '\n' \) | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
+const BRICK_LOOK = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@\n' -type f -exec md5sum {} + | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
 
 for (const filesystem of ['ext4', 'xfs'] as const) {
 	nativeTest(NEEDS, `what is acknowledged is on the disk: ${filesystem}`, async t => {
