@@ -1,9 +1,14 @@
 /** A cluster of hosts with real glusterds and hekafsds, and what tests want to know of it. */
+import {existsSync} from 'node:fs';
+import {mkdtemp, rename, rm} from 'node:fs/promises';
+import {join} from 'node:path';
 import {queryControl} from '../../src/http/control-client.ts';
 import {parseReport} from '../../src/membership/report.ts';
+import {stopHekafsd} from './host-daemons.ts';
 import {type HostProcess} from './host-process.ts';
 import {type Host} from './lab-host.ts';
 import {Lab, type LabOptions} from './lab.ts';
+import {runOrThrow} from './run-command.ts';
 import {PATIENCE_MS, waitFor} from './wait-for.ts';
 
 export const ROOT = '/etc/hekafs';
@@ -97,6 +102,16 @@ export interface ClusterOptions {
 /** A hundred starts at once keep two processors busy for longer than a start may take. */
 const STARTS_AT_ONCE = 10;
 
+/** Where run-tests has the disks of three servers kept for all test files: to start from copies takes half the time of a founding. */
+const FOUNDED = process.env['HEKAFS_TEST_FOUNDED'];
+
+/** Copies what glusterd and hekafsd remember of a host, with attributes and hard links. */
+const copyState = async (from: string, to: string): Promise<void> => {
+	await runOrThrow([], ['sh', '-c', 'mkdir -p "$2/var" && cp -a "$1/var/lib" "$2/var"', 'sh', from, to]);
+	// Each lab has addresses of its own.
+	await rm(join(to, 'var/lib/hekafs/addresses.json'), {force: true});
+};
+
 export class Cluster implements AsyncDisposable {
 	readonly lab: Lab;
 	readonly #o: ClusterOptions;
@@ -110,10 +125,15 @@ export class Cluster implements AsyncDisposable {
 
 	/** Hosts h1 … hN with glusterd in one pool and a hekafsd each; nothing is served yet. */
 	static async up(count: number, options: ClusterOptions = {}): Promise<Cluster> {
-		const cluster = new Cluster(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
+		return Cluster.#on(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
+	}
+
+	/** Starts a hekafsd on each host. */
+	static async #on(lab: Lab, options: ClusterOptions): Promise<Cluster> {
+		const cluster = new Cluster(lab, options);
 		try {
-			const {hosts} = cluster.lab;
-			for (let first = 0; first < count; first += STARTS_AT_ONCE)
+			const {hosts} = lab;
+			for (let first = 0; first < hosts.length; first += STARTS_AT_ONCE)
 				await Promise.all(hosts.slice(first, first + STARTS_AT_ONCE).map(async host => cluster.start(host)));
 		} catch (error) {
 			await cluster[Symbol.asyncDispose]();
@@ -124,16 +144,51 @@ export class Cluster implements AsyncDisposable {
 
 	/** A healthy, initialised filesystem on `servers` of the hosts. */
 	static async serving(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
+		// `beforeStart` may give the hosts other disks.
+		if (
+			FOUNDED === undefined ||
+			count !== 3 ||
+			servers !== 3 ||
+			(options.beforeStart ?? options.glusterd) !== undefined
+		)
+			return Cluster.#found(count, servers, options);
+		if (!existsSync(FOUNDED)) await Cluster.#keepFounded(FOUNDED);
+		const prepare = async (host: Host): Promise<void> => copyState(join(FOUNDED, host.name), host.directory);
+		const cluster = await Cluster.#on(await Lab.up(count, {glusterd: true, prepare}), options);
+		return cluster.#whenHealthy();
+	}
+
+	static async #found(count: number, servers: number, options: ClusterOptions): Promise<Cluster> {
 		const cluster = await Cluster.up(count, options);
-		try {
+		return cluster.#whenHealthy(async () => {
 			for (const host of cluster.lab.hosts.slice(0, servers)) await config(host, 'serve');
 			await config(cluster.host(1), 'init');
-			for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
+		});
+	}
+
+	/** Founds three servers, stops them, and keeps what they remember in that directory. */
+	static async #keepFounded(directory: string): Promise<void> {
+		await using cluster = await Cluster.#found(3, 3, {});
+		const {hosts} = cluster.lab;
+		await Promise.all(hosts.map(async host => stopHekafsd(cluster.daemon(host))));
+		const fresh = await mkdtemp(`${directory}-`);
+		for (const host of hosts) await copyState(host.directory, join(fresh, host.name));
+		await rename(fresh, directory).catch((error: unknown) => {
+			// Another test file may have been faster.
+			if (!existsSync(directory)) throw error;
+		});
+	}
+
+	/** Ends the cluster when it does not get healthy. @param first is done before */
+	async #whenHealthy(first?: () => Promise<void>): Promise<this> {
+		try {
+			await first?.();
+			for (const host of this.lab.hosts) await untilSentinel(host, 'healthy', true);
 		} catch (error) {
-			await cluster[Symbol.asyncDispose]();
+			await this[Symbol.asyncDispose]();
 			throw error;
 		}
-		return cluster;
+		return this;
 	}
 
 	host(number: number): Host {

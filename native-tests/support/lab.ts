@@ -15,6 +15,8 @@ const KNOWN_HOSTS = 100;
 export interface LabOptions {
 	/** Start glusterd on each host, or what stands in for it, and make them one pool; default false. */
 	readonly glusterd?: boolean | 'stand-in';
+	/** Called for each host before anything runs there. */
+	readonly prepare?: (host: Host) => Promise<void>;
 }
 
 /** How many peers the host's glusterd is connected with. */
@@ -59,11 +61,12 @@ export class Lab implements AsyncDisposable {
 	}
 
 	/** Starts `count` hosts h1, h2, …; everything that was started is ended when it fails. */
-	static async up(count: number, {glusterd = false}: LabOptions = {}): Promise<Lab> {
+	static async up(count: number, {glusterd = false, prepare}: LabOptions = {}): Promise<Lab> {
 		const directory = await mkdtemp(join(tmpdir(), 'hekafs-lab-'));
 		const lab = new Lab(directory, await startNetwork(join(directory, 'bridge.log')));
 		try {
 			for (let index = 1; index <= count; index += 1) await lab.addHost();
+			for (const host of lab.hosts) await prepare?.(host);
 			if (glusterd === 'stand-in') await standInForGlusterd(lab.hosts);
 			else if (glusterd) {
 				await Promise.all(lab.hosts.map(host => host.startGlusterd()));
