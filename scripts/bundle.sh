@@ -31,7 +31,7 @@ if grep -nP '[^\x00-\xFF]' dist/bin.new/*.mjs; then
 	exit 1
 fi
 
-# libuv reads the size of its pool once, and Node uses the pool to load an ES module. So the commands begin as CommonJS. (ADR-0084)
+# libuv reads the size of its pool once, and Node uses the pool to load an ES module. So the commands begin as CommonJS. (ADR-0086)
 echo '{"type": "commonjs"}' >dist/bin.new/package.json
 cat >dist/bin.new/hekafsd.js <<'END'
 #!/usr/bin/env node

@@ -1,6 +1,6 @@
 /**
  * System calls that may hang and that node:fs lacks, made in libuv's pool. Each resolves as its namesake in this folder returns. A call that
- * hangs takes a thread of the pool, but no heap of V8. (ADR-0084)
+ * hangs takes a thread of the pool, but no heap of V8. (ADR-0086)
  */
 import {ENOSYS, ERRNO} from './errno.ts';
 import {AT_FDCWD, bindPooled, cstring, type CString, syscallNumber} from './libc.ts';
