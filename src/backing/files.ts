@@ -7,7 +7,7 @@ import {promisify} from 'node:util';
 import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
 import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
-import {ATTEMPTS} from '../posix/open-or-create.ts';
+import {ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {componentsOf, SLASH} from './beneath.ts';

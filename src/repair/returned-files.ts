@@ -11,7 +11,7 @@ import {
 	Renames,
 	returnedAmong,
 } from '../journal/names.ts';
-import {askedName, LastWords} from '../journal/last-words.ts';
+import {askedName, LastWords} from './last-words.ts';
 import {pathText} from '../journal/log.ts';
 import {type JournalFiles} from '../journal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';

@@ -14,7 +14,7 @@ import {
 	symlinkat,
 	unlinkat,
 } from '../../posix/names.ts';
-import {openOrCreate} from '../../posix/open-or-create.ts';
+import {openOrCreate} from '../../backing/open-or-create.ts';
 import {stateFrom, STATX} from '../../posix/statx.ts';
 import {asCaller} from './as-caller.ts';
 import {checkName, type Context} from '../context.ts';

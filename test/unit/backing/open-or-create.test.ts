@@ -4,7 +4,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
-import {openOrCreate} from '../../../src/posix/open-or-create.ts';
+import {openOrCreate} from '../../../src/backing/open-or-create.ts';
 
 const FD = 7;
 

@@ -1,7 +1,7 @@
 /** Whether a file is gone by the journals of all nodes, whichever is read first. */
 import test from 'ava';
 import {type SegmentItem, type JournalRecord, SEGMENTS_MAX} from '../../../src/journal/format.ts';
-import {askedName, LastWords} from '../../../src/journal/last-words.ts';
+import {askedName, LastWords} from '../../../src/repair/last-words.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {recordOf, stateOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';

@@ -3,9 +3,9 @@
  * order the nodes' journals are read, because what is gone is removed. No I/O.
  */
 import {type NodeUuid} from '../membership/ids.ts';
-import {type SegmentItem, type JournalRecord, REMOVING, SEGMENTS_MAX} from './format.ts';
-import {COMING, directoriesGiven, nameOf} from './names.ts';
-import {type VersionVector} from './vector.ts';
+import {type SegmentItem, type JournalRecord, REMOVING, SEGMENTS_MAX} from '../journal/format.ts';
+import {COMING, directoriesGiven, nameOf} from '../journal/names.ts';
+import {type VersionVector} from '../journal/vector.ts';
 
 /** A name is asked for with a slash before it: inode numbers have none. */
 export const askedName = (path: Uint8Array): string => `/${nameOf(path)}`;

@@ -6,8 +6,8 @@
  */
 import {readdirSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
-import {ERRNO} from './errno.ts';
-import {O} from './files.ts';
+import {ERRNO} from '../posix/errno.ts';
+import {O} from '../posix/files.ts';
 
 /** For names that come and go between two looks. */
 export const ATTEMPTS = 8;
