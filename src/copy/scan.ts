@@ -26,7 +26,7 @@ import {
 	READINGS,
 	xattrsAt,
 } from './source.ts';
-import {type CopyStore, Draft, isWhole, namesIn, recordAt, setFacts, setRecord} from './store.ts';
+import {type CopyStore, Draft, isWhole, namesIn, openBelow, recordAt, setFacts, setRecord} from './store.ts';
 
 /** Why a scan ended early. `lost`: the mount answers nothing any more. `too large`: more content than may be kept. */
 export class ScanEnd extends Error {
@@ -109,7 +109,7 @@ export class Scan {
 	/** Compares the whole tree. */
 	async all(): Promise<void> {
 		await this.#inRoot(async source => {
-			const copy = orThrow(await this.#o.store.openInTree(''), 'open');
+			const copy = orThrow(this.#o.store.openInTree(''), 'open');
 			try {
 				return await this.#compare({source, copy, path: '', isDraft: false});
 			} finally {
@@ -127,7 +127,7 @@ export class Scan {
 			await this.#inRoot(async source =>
 				this.#newDirectory(source, '', async draft => {
 					// The facts take their room before the extended attributes of users, which can be left out.
-					const record = (await recordAt(draft.fd, ''))!;
+					const record = recordAt(draft.fd, '')!;
 					setRecord(draft.fd, {...record, xattrs: undefined});
 					setFacts(draft.fd, {...facts, files: this.files, bytes: this.bytes});
 					setRecord(draft.fd, record);
@@ -212,7 +212,7 @@ export class Scan {
 
 	/** Opens a directory, after taking over those on the way that the copy lacks. @returns undefined when there is none at that path */
 	async #walkTo(path: string): Promise<DirectoryPair | undefined> {
-		const copy = orThrow(await this.#o.store.openInTree(''), 'open');
+		const copy = orThrow(this.#o.store.openInTree(''), 'open');
 		const source = await openAt(this.#o.root, '.', O.PATH);
 		if (source < 0) {
 			close(copy);
@@ -243,8 +243,8 @@ export class Scan {
 		const source = await openAt(above.source, name, O.PATH | O.DIRECTORY);
 		if (source < 0) return undefined;
 		const statx = await attributesAt(source, '');
-		const copy = await openAt(above.copy, name, O.RDONLY | O.DIRECTORY);
-		if (copy >= 0 && typeof statx !== 'number' && isOfDirectory(await recordAt(copy, ''), inoOf(statx)))
+		const copy = openBelow(above.copy, name);
+		if (copy >= 0 && typeof statx !== 'number' && isOfDirectory(recordAt(copy, ''), inoOf(statx)))
 			return {source, copy, path: join(above.path, name), isDraft: false};
 		close(source);
 		if (copy >= 0) close(copy);
@@ -262,7 +262,7 @@ export class Scan {
 	async #attributes({source, copy, path}: DirectoryPair): Promise<Buffer | number> {
 		const statx = await attributesAt(source, '');
 		if (typeof statx === 'number') return statx;
-		const record = await recordAt(copy, '');
+		const record = recordAt(copy, '');
 		if (record !== undefined && sameStamp(record.statx, statx)) return statx;
 		const xattrs = await xattrsAt(source, '');
 		if (typeof xattrs === 'number') return xattrs;
@@ -362,7 +362,7 @@ export class Scan {
 		statx: Buffer,
 		isDeep: boolean,
 	): Promise<Buffer | number> {
-		const record = await recordAt(directory.copy, name);
+		const record = recordAt(directory.copy, name);
 		if (!isDirectory(statx)) return this.#file(directory, name, statx, record);
 		if (!isDeep && isOfDirectory(record, inoOf(statx)) && sameStamp(record!.statx, statx)) return statx;
 		return this.#withListing(directory.source, name, async source => {
@@ -371,9 +371,9 @@ export class Scan {
 			if (typeof opened === 'number') return opened;
 			const path = join(directory.path, name);
 			const put = async (draft: Draft): Promise<void> => this.#put(draft, directory, name);
-			const copy = await openAt(directory.copy, name, O.RDONLY | O.DIRECTORY);
+			const copy = openBelow(directory.copy, name);
 			try {
-				if (copy >= 0 && isOfDirectory(await recordAt(copy, ''), inoOf(opened))) {
+				if (copy >= 0 && isOfDirectory(recordAt(copy, ''), inoOf(opened))) {
 					const pair = {source, copy, path, isDraft: directory.isDraft};
 					return await (isDeep ? this.#compare(pair) : this.#attributes(pair));
 				}
@@ -445,11 +445,11 @@ export class Scan {
 			return undefined;
 		}
 		const parent = from.slice(0, Math.max(0, from.lastIndexOf('/')));
-		const above = await store.openInTree(parent);
+		const above = store.openInTree(parent);
 		if (above < 0) return undefined;
-		const copy = await openAt(above, nameOf(from), O.RDONLY | O.DIRECTORY);
+		const copy = openBelow(above, nameOf(from));
 		try {
-			if (copy < 0 || !isOfDirectory(await recordAt(copy, ''), ino)) return undefined;
+			if (copy < 0 || !isOfDirectory(recordAt(copy, ''), ino)) return undefined;
 			const statx = await this.#compare({source, copy, path, isDraft: true});
 			if (typeof statx === 'number') return statx;
 			store.changed(parent);

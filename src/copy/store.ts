@@ -8,12 +8,11 @@ import * as fs from 'node:fs';
 import {mkdir, readdir, rmdir, unlink} from 'node:fs/promises';
 import {promisify} from 'node:util';
 import {crc32} from 'node:zlib';
-import {fsync, open, openBeneath, orNull, orThrow, readInto} from '../backing/files.ts';
+import {fsync, open, orNull, orThrow, readInto} from '../backing/files.ts';
 import {ERRNO, isCode} from '../posix/errno.ts';
-import {close, O} from '../posix/files.ts';
+import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD} from '../posix/libc.ts';
-import * as pooled from '../posix/pooled.ts';
-import {fsetxattr} from '../posix/xattr.ts';
+import {fsetxattr, getxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {
 	type CopyFacts,
 	decodeFileRecord,
@@ -38,12 +37,19 @@ const PIECE_BYTES = 1 << 18;
 const RECORD_FITS_BYTES = 2048;
 const TOO_LONG = new Set([-ERRNO.ENOSPC, -ERRNO.E2BIG, -ERRNO.ERANGE]);
 
-/** @param name empty: the descriptor's file itself. @returns undefined when there is no such name, or its record is damaged */
-export const recordAt = async (fd: number, name: string): Promise<FileRecord | undefined> => {
-	const path = pathIn(fd, name);
-	const bytes = await pooled.sized(async into => pooled.getxattr(path, RECORD, into, into.length));
-	return typeof bytes === 'number' ? undefined : decodeFileRecord(bytes);
-};
+const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
+
+/**
+ * Not through the pool: a look reads the record of each file, and the way there takes longer than the call.
+ * @param name empty: the descriptor's file itself
+ * @returns undefined when there is no such name, or its record is damaged
+ */
+export const recordAt = (fd: number, name: string): FileRecord | undefined =>
+	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD, scratch))));
+
+/** Opens a directory of the copy. @returns a descriptor or a negative errno */
+export const openBelow = (directory: number, name: string): number =>
+	openat(directory, bytesOf(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
 
 /** Whether a file of the copy has the content that its record says. */
 export const isWhole = async (
@@ -137,14 +143,16 @@ export class CopyStore {
 		return open(this.#directory, O.RDONLY | O.DIRECTORY);
 	}
 
-	/** @returns a descriptor or a negative errno */
-	async openInTree(path: string): Promise<number> {
-		const top = await this.openTop();
-		try {
-			return await openBeneath(top, bytesOf(`${TREE}/${path}`), O.RDONLY | O.DIRECTORY | O.NOFOLLOW);
-		} finally {
-			close(top);
+	/** Opens a directory by its path from the root. @returns a descriptor or a negative errno */
+	openInTree(path: string): number {
+		let fd = openBelow(AT_FDCWD, this.#beside(TREE));
+		for (const name of path === '' ? [] : path.split('/')) {
+			if (fd < 0) break;
+			const above = fd;
+			fd = openBelow(above, name);
+			close(above);
 		}
+		return fd;
 	}
 
 	/** Runs `use` with a new file or directory beside the tree, which is removed afterwards unless `use` has put it into its place. */
@@ -218,7 +226,7 @@ export class CopyStore {
 	}
 
 	async #syncDirectory(path: string, before: (fd: number) => void): Promise<void> {
-		const fd = await this.openInTree(path);
+		const fd = this.openInTree(path);
 		// It was moved or removed since.
 		if (fd < 0) return;
 		try {
@@ -252,7 +260,7 @@ export class CopyStore {
 		if (typeof statx === 'number') return;
 		const isDirectory = typeOf(statx) === TYPE.directory;
 		if (isDirectory) {
-			const fd = orThrow(await openAt(directory, name, O.RDONLY | O.DIRECTORY), 'open');
+			const fd = orThrow(openBelow(directory, name), 'open');
 			try {
 				for (const each of await namesIn(fd)) await this.#removeAll(fd, each, onRemoved);
 			} finally {

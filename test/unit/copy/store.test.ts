@@ -102,7 +102,7 @@ test("users' extended attributes are kept; more than the disk takes are marked a
 	const fd = fs.openSync(copy.onDisk('f'), 'r');
 	t.teardown(() => fs.closeSync(fd));
 	// More than any filesystem takes.
-	setRecord(fd, {...(await recordAt(fd, ''))!, xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}]});
+	setRecord(fd, {...recordAt(fd, '')!, xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}]});
 	t.is(xattrs(), undefined);
 	t.is(copy.read('f'), 'content');
 });
