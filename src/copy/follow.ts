@@ -281,8 +281,7 @@ export class CopyFollower {
 			// The pass has seen all that was reported before it.
 			this.#handled(((from - this.#seen) | 0) > 0 ? from : this.#seen, true);
 		}
-		this.#pace.rest(startMs);
-		this.#pace.looked(this.cluster);
+		this.#pace.looked(this.cluster, startMs);
 		this.#seek();
 	}
 

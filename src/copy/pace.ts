@@ -30,12 +30,20 @@ export interface ClusterPace {
 	readonly slowdown: number;
 }
 
+/** When the rest after work that began at that time and ends now is over. */
+const endOfRestMs = (startMs: number): number => {
+	const now = performance.now();
+	return now + Math.min(REST_MAX_MS, (now - startMs) * (REST_SHARE - 1));
+};
+
 /** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
 export class ScanPace {
 	readonly #lookEveryMs: number;
 	/** The last passes over the whole tree, the newest last. */
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
 	#restUntilMs = 0;
+	/** The rest after a look at the whole tree holds back only the next look: a user's change must not wait for it. */
+	#lookRestUntilMs = 0;
 	#nextLookMs = 0;
 
 	/** @param lookEveryMs the shortest time between two looks at the whole tree, unless one is necessary */
@@ -73,8 +81,7 @@ export class ScanPace {
 	}
 
 	rest(startMs: number): void {
-		const now = performance.now();
-		this.#restUntilMs = now + Math.min(REST_MAX_MS, (now - startMs) * (REST_SHARE - 1));
+		this.#restUntilMs = endOfRestMs(startMs);
 	}
 
 	/** Puts the next look at the whole tree off, so that it does not come within the shortest time between two. */
@@ -88,7 +95,8 @@ export class ScanPace {
 	}
 
 	/** Called after a look at the whole tree. */
-	looked({nodes, slowdown}: ClusterPace): void {
+	looked({nodes, slowdown}: ClusterPace, startMs: number): void {
+		this.#lookRestUntilMs = endOfRestMs(startMs);
 		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
 		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
@@ -113,6 +121,7 @@ export class ScanPace {
 
 	/** Makes the next look at the whole tree come right after the present rest. */
 	soon(): void {
-		this.#nextLookMs = this.isLookDue ? this.#restUntilMs : Math.min(this.#nextLookMs, this.#restUntilMs);
+		const restedMs = Math.max(this.#restUntilMs, this.#lookRestUntilMs);
+		this.#nextLookMs = this.isLookDue ? restedMs : Math.min(this.#nextLookMs, restedMs);
 	}
 }

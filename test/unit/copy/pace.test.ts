@@ -13,7 +13,7 @@ const restS = (
 	if (earlier !== undefined) pace.passed(earlier.ms, earlier.files);
 	pace.passed(passMs, 200);
 	const nowMs = performance.now();
-	pace.looked({nodes, slowdown});
+	pace.looked({nodes, slowdown}, nowMs);
 	return Math.floor((pace.nextLookMs - nowMs) / 10_000) * 10;
 };
 
@@ -33,4 +33,14 @@ test('an idle node compares its tree more seldom, and still once an hour', t => 
 	t.is(restS(5, 4, undefined, 3), 30);
 	t.is(restS(200, 50, undefined, 3), 750);
 	t.is(restS(2000, 50, undefined, 3), 3600);
+});
+
+test('after a long look the next one rests, and a reported change does not', t => {
+	const pace = new ScanPace(10_000);
+	const nowMs = performance.now();
+	pace.passed(1000, 200);
+	pace.looked({nodes: 3, slowdown: 1}, nowMs - 1000);
+	t.false(pace.isResting);
+	pace.soon();
+	t.true(pace.nextLookMs >= nowMs + 500);
 });
