@@ -1,7 +1,9 @@
 /** Does what a document says, as its reader would, and compares what comes of it with what the document shows. */
 import {type ExecutionContext} from 'ava';
+import {type StatusReport} from '../../src/membership/report.ts';
 import {type Admin, type Admins} from './admin.ts';
 import {commandsOf, missingLine, type DocumentedCommand} from './documented.ts';
+import {waitFor} from './wait-for.ts';
 
 /** What only the reader can know: text as it is shown → what takes its place. */
 export type Known = Readonly<Record<string, string>>;
@@ -77,5 +79,16 @@ export const compareBelow = (
 export const compareAll = async (t: ExecutionContext, admins: Admins, path: string): Promise<void> => {
 	const commands = commandsOf(path);
 	t.true(commands.length > 0, path);
-	await compare(t, commands, host => admins.on(host ?? 'h1'));
+	const isCopied = async (): Promise<boolean> =>
+		(JSON.parse((await admins.on('h1').bash('hfs_config status --json')).stdout) as StatusReport).copy
+			?.complete === true;
+	await compare(t, commands, host => {
+		const admin = admins.on(host ?? 'h1');
+		const bash: Admin['bash'] = async line => {
+			// A reader takes seconds between a write and stopping a server. A write of the last moment may be missing in the copy (ADR-0025).
+			if (line.startsWith('kill ')) await waitFor(isCopied, {what: "h1's copy has what was written"});
+			return admin.bash(line);
+		};
+		return {...admin, bash};
+	});
 };

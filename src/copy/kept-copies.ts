@@ -119,6 +119,7 @@ export class KeptCopies {
 			files: copy?.files ?? 0,
 			bytes: copy?.bytes ?? 0,
 			quiet: copy?.quiet ?? false,
+			complete: this.#follower.isComplete,
 			unreadable,
 			lookMs,
 			problem: problem ?? null,

@@ -48,6 +48,8 @@ interface CopyReport {
 	readonly bytes: number;
 	/** Whether the last look found no change: then all files are as of one moment. */
 	readonly quiet: boolean;
+	/** Whether it has all changes by this node's users. Absent in the reports of version 0.2.0. */
+	readonly complete?: boolean | undefined;
 	/** Files that the last look could not read; the copy has their previous content. */
 	readonly unreadable: number;
 	/** How long the last look took. */
@@ -201,6 +203,7 @@ const copySchema = z.object({
 	files: count,
 	bytes: count,
 	quiet: z.boolean(),
+	complete: z.boolean().optional(),
 	unreadable: count,
 	lookMs: count,
 	problem: text(MAX_REASON_LENGTH).nullable(),
