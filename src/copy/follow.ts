@@ -72,6 +72,8 @@ export class CopyFollower {
 	#misses = 0;
 	/** Whether a change was reported, since the last pass began, that is not where the report says. */
 	#isSought = false;
+	/** Whether the tree was too large when it was last measured. Only a look finds out that it no longer is. */
+	#isTooLarge = false;
 	/** Places in the ring: after the last change by users of this node, and after the last one by others. */
 	#ownUpTo = 0;
 	#othersUpTo = 0;
@@ -190,7 +192,9 @@ export class CopyFollower {
 			this.problem = error.message;
 			// A tree that was too large would be too large again. After any other failure, the changes are still to be taken over.
 			this.#handled(this.#ring.head, false);
-			this.#pace.tooLarge(startMs);
+			// Otherwise changes that go on would put the look off for ever.
+			if (!this.#isTooLarge || this.#pace.isLookDue) this.#pace.tooLarge(startMs);
+			this.#isTooLarge = true;
 			return;
 		}
 		this.#pace.failed();
@@ -221,7 +225,7 @@ export class CopyFollower {
 	async #scan<T>(
 		mount: FollowedMount,
 		use: (scan: Scan) => Promise<T>,
-		more: Pick<ScanOptions, 'between' | 'verifies'> = {},
+		more: Pick<ScanOptions, 'between' | 'verifies' | 'isTooLarge'> = {},
 	): Promise<T> {
 		const mayGoOn = (): boolean => this.#mount === mount && !this.isServed;
 		if (!mayGoOn()) throw new ScanEnd('stopped', 'the copy is read, or follows another mount');
@@ -277,6 +281,7 @@ export class CopyFollower {
 			isQuiet = await this.#pass(mount);
 			// Only now: a single file may have fitted while the whole tree was too large.
 			this.problem = undefined;
+			this.#isTooLarge = false;
 			this.#isBehind &&= misses !== this.#misses;
 			// The pass has seen all that was reported before it.
 			this.#handled(((from - this.#seen) | 0) > 0 ? from : this.#seen, true);
@@ -326,12 +331,18 @@ export class CopyFollower {
 		const next = reported?.next ?? this.#ring.head;
 		const later = () => this.#ring.takeFrom(next)?.changes ?? [];
 		const hasOwn = !this.isComplete;
+		// During a look the tree may fit again.
+		const isTooLarge = this.#isTooLarge && !this.#pace.isLookDue;
 		let [isFound, isRead] = [false, false];
 		if (reported !== undefined)
-			await this.#scan(mount, async scan => {
-				isFound = await takeOver(scan, this.#known, reported.changes, later, hasOwn);
-				isRead = isFound && scan.unreadable + scan.unsettled === 0;
-			});
+			await this.#scan(
+				mount,
+				async scan => {
+					isFound = await takeOver(scan, this.#known, reported.changes, later, hasOwn);
+					isRead = isFound && scan.unreadable + scan.unsettled === 0;
+				},
+				{isTooLarge},
+			);
 		this.#handled(next, isRead);
 		this.#isSought ||= !isFound;
 		this.#pace.rest(startMs);

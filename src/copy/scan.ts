@@ -58,6 +58,8 @@ export interface ScanOptions {
 	readonly between?: () => Promise<void>;
 	/** Whether to check the contents of unchanged files in the copy. */
 	readonly verifies?: boolean;
+	/** Whether the tree is known to be too large: then it is not measured again for a file that does not fit. */
+	readonly isTooLarge?: boolean;
 }
 
 /** A directory of the mount and its copy, both open. */
@@ -494,9 +496,11 @@ export class Scan {
 
 	/** The copy may exceed the limit while it still has files that are to be removed. So the mount decides. */
 	async #requireRoom(moreBytes: number): Promise<void> {
-		const {store, root, limitBytes} = this.#o;
+		const {store, root, limitBytes, isTooLarge = false} = this.#o;
 		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;
-		const bytes = Math.max(moreBytes, await contentBytesBelow(root, '.', limitBytes, HIDDEN));
+		const bytes = isTooLarge
+			? Infinity
+			: Math.max(moreBytes, await contentBytesBelow(root, '.', limitBytes, HIDDEN));
 		if (bytes > limitBytes)
 			throw new ScanEnd('too large', `more than ${limitBytes / 2 ** 20} MiB of content`);
 		this.#allowedBytes = store.bytes + bytes;

@@ -142,6 +142,26 @@ test('above the limit the copy stays as it was, whoever made the tree so large',
 	t.deepEqual(copy.copied(), copy.original());
 });
 
+test('above the limit, small files are still replaced, and writes that do not fit put no look off', async t => {
+	const {copy, follower, report} = await following(t, {...OFTEN, limitBytes: 1000});
+	copy.write('large', 'x'.repeat(2000));
+	report('large');
+	await until('the problem', () => follower.problem !== undefined);
+	copy.write('d/f', 'ne');
+	const timer = setInterval(report, 5, 'd/f');
+	t.teardown(() => clearInterval(timer));
+	await until('the small file', () => copy.read('d/f') === 'ne');
+	// A look that is too large as well ends at `large`, but takes over the root's attributes first.
+	const again = setInterval(report, 5, 'd/large');
+	t.teardown(() => clearInterval(again));
+	fs.renameSync(copy.at('large'), copy.at('d/large'));
+	for (const mode of [0o711, 0o700, 0o755]) {
+		fs.chmodSync(copy.tree, mode);
+		await until('a look', () => copy.copied()[0] === copy.original()[0]);
+	}
+	t.false(follower.isComplete);
+});
+
 test('what lies below a mount that went away is not its content', async t => {
 	const {copy, follower} = await following(t, OFTEN);
 	const below = join(copy.tree, '..', 'below');

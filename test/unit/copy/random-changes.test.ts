@@ -82,7 +82,8 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
 		t.teardown(() => held.forEach(fd => fs.closeSync(fd)));
 		const log: string[] = [];
 		const change = changer(copy, random, held, log);
-		const follower = copy.follower();
+		// With every other seed the changes meet looks at the whole tree.
+		const follower = copy.follower(seed % 2 === 0 ? {lookEveryMs: 10} : {});
 		follower.follow({path: copy.tree}, FILESYSTEM);
 		for (let round = 0; round < ROUNDS; round++) {
 			for (let burst = random.below(4); burst >= 0; burst--) {

@@ -173,6 +173,9 @@ test('a file that is renamed counts once towards the limit', async t => {
 	fs.appendFileSync(copy.at('b'), 'x');
 	t.like(await t.throwsAsync(copy.scan({limitBytes: 1000})), {why: 'too large'});
 	t.is(copy.read('b').length, 1000);
+	fs.truncateSync(copy.at('b'), 999);
+	fs.renameSync(copy.at('b'), copy.at('c'));
+	await t.throwsAsync(copy.scan({limitBytes: 1000, isTooLarge: true}), undefined, 'it is not measured again');
 });
 
 test('a tree that is deeper than a path can be long is copied and removed', async t => {
