@@ -108,6 +108,13 @@ const PLANTED: ReadonlyArray<readonly [string, Partial<Tree>, Readonly<Record<st
 		{h1: `${LEDGERS['h1']!}! set h1 4 EROFS\n= read h1 1\n`},
 		/h1 read 1 .* after 3/,
 	],
+	['a directory is denied', {}, {h3: '? append h3 1\n! append h3 1 ENOENT\n'}, /h3 got ENOENT for append 1/],
+	[
+		'a register is denied',
+		{},
+		{h3: `${'= read h1 3\n'.repeat(10)}! read h1 0 ENOENT\n`},
+		/h3 found no register of h1/,
+	],
 ];
 for (const [title, tree, ledgers, found] of PLANTED) {
 	test(`planted: ${title}`, t => {

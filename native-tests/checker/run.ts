@@ -7,6 +7,7 @@ import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {mountOwnDisk} from '../support/own-disk.ts';
 import {checkerClientPath} from '../support/programs.ts';
+import {waitFor} from '../support/wait-for.ts';
 import {keepEvidence} from './evidence.ts';
 import {FAULTS} from './faults.ts';
 import {DIRECTORIES, type Operation, readHistory, type Tree} from './history.ts';
@@ -178,6 +179,12 @@ const untilHealthy = async (cluster: Cluster, host: Host): Promise<void> => {
 const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked> => {
 	const {hosts} = cluster.lab;
 	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
+	// A node that loses its quorum before that would rightly know none of them.
+	const copied = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
+	for (const host of hosts)
+		await waitFor(async () => (await host.exec(['stat', ...copied])).exitCode === 0, {
+			what: `the copy of ${host.name} has the directories`,
+		});
 	const firstEpoch = await epochOf(hosts[0]!);
 	const run = new Run(cluster, options);
 	for (const host of hosts) await run.startClient(host);

@@ -120,6 +120,23 @@ const wrongFiles = (histories: Histories, tree: Tree): string[] =>
 		});
 	});
 
+/** A node's copy has a register once the node has read it so often, seconds apart. */
+const READS_UNTIL_COPIED = 10;
+
+/** No node is told that something is absent which is always there: a script would take that for an empty configuration. */
+const wrongAbsences = (histories: Histories): string[] =>
+	[...histories].flatMap(([node, operations]) => {
+		const reads = new Map<string, number>();
+		return operations.flatMap(({action, key, number, result, errno}) => {
+			const before = reads.get(key) ?? 0;
+			if (result === 'done' && action === 'read') reads.set(key, before + 1);
+			if (errno !== 'ENOENT' || action === 'remove') return [];
+			if (action !== 'read')
+				return [`${node} got ENOENT for ${action} ${number}, in a directory that exists`];
+			return before < READS_UNTIL_COPIED ? [] : [`${node} found no register of ${key} after ${before} reads`];
+		});
+	});
+
 /**
  * @param histories of each node, in the order in which it did things
  * @param tree what is there in the end
@@ -127,6 +144,7 @@ const wrongFiles = (histories: Histories, tree: Tree): string[] =>
  */
 export const violations = (histories: Histories, tree: Tree): readonly string[] => [
 	...wrongReads(histories),
+	...wrongAbsences(histories),
 	...wrongRegisters(histories, tree),
 	...leftNames(histories, tree),
 	...wrongClaims(histories, tree),
