@@ -17,6 +17,7 @@ import {readlinkat} from '../../posix/names.ts';
 import {getxattr, isOfUsers, listxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
 import {type Context} from '../context.ts';
 import {type Freshness} from '../caches/freshness.ts';
+import {notReady} from '../generations/bindings.ts';
 import {isLost, repeatable} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
@@ -163,7 +164,7 @@ export const attributeOperations = (
 			}
 			const result = guard.read(generation =>
 				fh === undefined
-					? nodes.attributes(nodeid, generation, ctx.statx, looked)
+					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked))
 					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
 			);
 			if (result === -ERRNO.ESTALE && isOpenDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};

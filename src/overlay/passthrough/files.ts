@@ -8,6 +8,7 @@ import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {STATX} from '../../posix/statx.ts';
 import {asCaller} from './as-caller.ts';
 import {checkName, type Context} from '../context.ts';
+import {notReady} from '../generations/bindings.ts';
 import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
@@ -166,8 +167,10 @@ export const fileOperations = (ctx: Context): FileOperations => {
 				ctx.memoryOpens.seen(nodeid, ctx.statx);
 				return openHandle(nodeid, fd, flags, generation, keep);
 			};
-			if (opensForWriting(flags)) return guard.mutate(run, repeatable);
-			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? run(generation));
+			// `run` asks for the attributes of the new descriptor.
+			const open = (generation: number): OpenReply | number => notReady(run(generation));
+			if (opensForWriting(flags)) return guard.mutate(open, repeatable);
+			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? open(generation));
 		},
 
 		create(caller, parent, name, flags, mode) {

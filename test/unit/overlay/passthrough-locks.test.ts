@@ -11,6 +11,7 @@ import {CopyView} from '../../../src/overlay/generations/copy-view.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
+import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
 import {fileOperations} from '../../../src/overlay/passthrough/files.ts';
 import {lockOperations} from '../../../src/overlay/passthrough/locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
@@ -159,4 +160,17 @@ test('what is unlocked while the copy serves is as good as new; other locks of t
 	held.lose(handles.pinLockOf(NODE, 9n)!.fh);
 	t.is(copy.setlk(caller, NODE, lock(fh, 20n, F.UNLCK)), -ERRNO.EBADFD);
 	t.is(held.sinceOf(fh), 0);
+});
+
+test('open and stat never say EBADFD, which means a lost lock; GlusterFS says it until it has reopened a file', t => {
+	const run = (operation: (generation: number) => unknown) => operation(GENERATION);
+	const ctx = {
+		guard: {read: run, mutate: run},
+		nodes: {openFile: () => -ERRNO.EBADFD, attributes: () => -ERRNO.EBADFD},
+		bindings: {backingFlags: (flags: number) => flags},
+		memoryOpens: {open: () => undefined},
+	} as unknown as Context; // These operations use no other part of the overlay before they fail.
+	for (const flags of [O.RDONLY, O.WRONLY])
+		t.is(fileOperations(ctx).open(caller, NODE, flags, false), -ERRNO.ENOTCONN);
+	t.is(attributeOperations(ctx).getattr(caller, NODE, undefined), -ERRNO.ENOTCONN);
 });
