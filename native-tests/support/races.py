@@ -239,7 +239,7 @@ def newest(directory, other, rounds):
         os.rename(os.path.join(other, 'new'), os.path.join(other, 'directory'))
 
     locks = {'flock': lambda: fcntl.flock(lock, fcntl.LOCK_EX), 'mkdir': lambda: os.mkdir(os.path.join(directory, 'held'))}
-    missed = {kind: 0 for kind in locks}
+    missed = {kind: 0 for kind in (*locks, 'made here')}
     put('first')
     with open(os.path.join(directory, 'lock'), 'w') as lock:
         for n in range(rounds):
@@ -255,6 +255,13 @@ def newest(directory, other, rounds):
                     fcntl.flock(lock, fcntl.LOCK_UN)
                 else:
                     os.rmdir(os.path.join(directory, 'held'))
+            # The answer to a mkdir has attributes, and the mkdir is a lock itself.
+            os.mkdir(os.path.join(directory, f'made {n}'))
+            os.rename(os.path.join(other, f'made {n}'), os.path.join(other, f'was {n}'))
+            os.makedirs(os.path.join(other, f'made {n}/inside'))
+            locks['flock']()
+            missed['made here'] += os.listdir(os.path.join(directory, f'made {n}')) != ['inside']
+            fcntl.flock(lock, fcntl.LOCK_UN)
     print(json.dumps(missed))
 
 

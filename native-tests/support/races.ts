@@ -164,7 +164,7 @@ export const checkNewest = async (
 	two: Node,
 	rounds: number,
 ): Promise<void> => {
-	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0});
+	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
 };
 
 /** Who writes to a name anew does not empty the file that had it a moment before and that the other node has renamed, as a backup. */

@@ -259,6 +259,7 @@ class ServingThread {
 		}
 		if (mayAnswer) this.#deliver(result);
 		else this.#undo(result);
+		this.#ops.replied();
 		this.#waits.ended(opcode);
 		return true;
 	}
@@ -266,6 +267,7 @@ class ServingThread {
 	/** Runs and answers a local request. */
 	#execute(): void {
 		this.#deliver(this.#runOperation());
+		this.#ops.replied();
 	}
 
 	#runOperation(): number {

@@ -195,6 +195,7 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 			guard.memoryOnly = isLocal(opcode, nodeid, name);
 			return guard.memoryOnly;
 		},
+		replied: () => freshness.replied(),
 		forget,
 		undo(given) {
 			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);

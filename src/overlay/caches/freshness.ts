@@ -62,6 +62,8 @@ export class Freshness {
 	readonly #now: () => number;
 	#epoch = 0;
 	#namesEpoch = 0;
+	/** The nodes whose attributes the kernel may cache from the reply that this thread is making. */
+	readonly #inReply: number[] = [];
 
 	/** @param buffer of `createFreshnessCells`. @param now in ms, as a 32-bit number that may wrap */
 	constructor(buffer: SharedArrayBuffer, parts: FreshnessParts, now: () => number = steadyMs) {
@@ -144,11 +146,21 @@ export class Freshness {
 	/** To be called before the kernel gets attributes that the backing gave since `begin`. @returns whether the kernel may cache them */
 	told(nodeid: number): boolean {
 		if (!this.#parts.isShared()) return true;
-		const cells = this.#cells;
-		const at = Atomics.add(cells, NOTED, 1);
-		Atomics.store(cells, HEADER + (at & (NOTES - 1)), nodeid);
+		this.#note(nodeid);
 		// A lock taken since `begin` may have missed the note.
-		return this.isCurrent;
+		if (!this.isCurrent) return false;
+		this.#inReply.push(nodeid);
+		return true;
+	}
+
+	/**
+	 * To be called when the kernel has the reply. A lock that came after `told` has used up the notes, and could not drop the attributes of
+	 * files that the kernel did not know yet.
+	 */
+	replied(): void {
+		if (this.#inReply.length === 0) return;
+		if (!this.isCurrent) for (const nodeid of this.#inReply) this.#parts.drop(nodeid);
+		this.#inReply.length = 0;
 	}
 
 	/**
@@ -181,10 +193,17 @@ export class Freshness {
 			Atomics.store(cells, HAD_AT, this.#now());
 			Atomics.add(cells, EPOCH, 1);
 			this.#dropNoted();
+			// The kernel gets these only after the drop, as with the reply to a mkdir. The next lock must find them.
+			for (const nodeid of this.#inReply) this.#note(nodeid);
 			if (Atomics.exchange(cells, WAS_ABSENT, 0) === 0) return;
 			const leftMs = ABSENT_MS + ABSENT_MARGIN_MS - msSince(Atomics.load(cells, ABSENT_AT), this.#now());
 			if (leftMs > 0) Atomics.wait(cells, NEVER, 0, Math.min(leftMs, ABSENT_MS + ABSENT_MARGIN_MS));
 		});
+	}
+
+	#note(nodeid: number): void {
+		const at = Atomics.add(this.#cells, NOTED, 1);
+		Atomics.store(this.#cells, HEADER + (at & (NOTES - 1)), nodeid);
 	}
 
 	#dropNoted(): void {

@@ -167,9 +167,11 @@ export const attributeOperations = (
 					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked))
 					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
 			);
-			if (result === -ERRNO.ESTALE && isOpenDirectory(nodeid)) return {statx: ctx.statx, attrTimeoutMs: 0};
-			if (result === -ERRNO.ESTALE && fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx))
-				return {statx: ctx.statx, attrTimeoutMs: ctx.times.attrTimeoutMs};
+			const isRemovedButOpen =
+				result === -ERRNO.ESTALE &&
+				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));
+			// Not to be cached: the kernel would take them for those of the file that has the name now.
+			if (isRemovedButOpen) return {statx: ctx.statx, attrTimeoutMs: 0};
 			return result < 0 ? result : ctx.attrReply(nodeid);
 		},
 

@@ -5,7 +5,7 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
-import {Freshness} from '../../../src/overlay/caches/freshness.ts';
+import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {sentinelNode} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/tables/shared-state.ts';
@@ -17,7 +17,8 @@ const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined
 const REASON = sentinelNode(Buffer.from('reason'))!;
 const FILE = 100;
 
-const setUp = (state: GateState) => {
+/** @param freshness default: that of a local backing */
+const setUp = (state: GateState, freshness?: Freshness) => {
 	const gate = new Gate();
 	const shared = createSharedState(gate.buffer, 64);
 	const tables = openTables(shared);
@@ -27,7 +28,8 @@ const setUp = (state: GateState) => {
 	const nothing = (): undefined => undefined;
 	return createFilesystem({
 		tables,
-		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: nothing}),
+		freshness:
+			freshness ?? new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: nothing}),
 		connections: shared.connections,
 		echo: shared.echo,
 		dropAttributes: nothing,
@@ -55,4 +57,16 @@ test('the virtual directory is not renamed, and no validator looks for it in the
 	const [name, other] = [cstring('.hekafs'), cstring('other')];
 	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODE, 0, name));
 	t.is(ops.rename(CALLER, ROOT_NODE, name, ROOT_NODE, other, 0), -ERRNO.EPERM);
+});
+
+test('attributes are dropped again when a lock has overtaken their reply', t => {
+	const dropped: number[] = [];
+	const parts = {isShared: () => true, nodes: () => [], drop: (nodeid: number) => void dropped.push(nodeid)};
+	const cells = createFreshnessCells();
+	const ops = setUp('open', new Freshness(cells, parts));
+	ops.isLocal(OPCODE.GETATTR, ROOT_NODE, -1, undefined);
+	ops.getattr(CALLER, ROOT_NODE, undefined);
+	new Freshness(cells, parts).lockHad();
+	ops.replied();
+	t.deepEqual(dropped, [ROOT_NODE, ROOT_NODE]);
 });

@@ -24,6 +24,7 @@ test('a lock drops what was told since the lock before', t => {
 	freshness.begin();
 	t.true(freshness.told(5));
 	t.true(freshness.told(6));
+	freshness.replied();
 	freshness.lockHad();
 	t.deepEqual(dropped, [5, 6]);
 	freshness.lockHad();
@@ -32,6 +33,28 @@ test('a lock drops what was told since the lock before', t => {
 	t.true(freshness.told(6));
 	freshness.lockHad();
 	t.deepEqual(dropped, [5, 6, 6]);
+});
+
+test('attributes in the reply to a request that is a lock are dropped by the next lock', t => {
+	const {dropped, thread, freshness} = setUp();
+	freshness.begin();
+	freshness.told(5);
+	freshness.lockHad();
+	dropped.length = 0;
+	thread().lockHad();
+	t.deepEqual(dropped, [5]);
+});
+
+test('attributes are dropped after their reply if a lock came before it', t => {
+	const {dropped, thread, freshness} = setUp();
+	freshness.begin();
+	freshness.told(5);
+	freshness.told(6);
+	thread().lockHad();
+	dropped.length = 0;
+	freshness.replied();
+	freshness.replied();
+	t.deepEqual(dropped, [5, 6]);
 });
 
 test('what was asked for before a lock is not kept, whichever thread had it', t => {
@@ -47,6 +70,7 @@ test('after too many notes all files are dropped, then notes count again', t => 
 	const {dropped, freshness} = setUp();
 	freshness.begin();
 	for (let n = 0; n <= 8192; n++) freshness.told(2);
+	freshness.replied();
 	freshness.lockHad();
 	t.deepEqual(dropped, ALL);
 	freshness.begin();

@@ -11,6 +11,9 @@ import {KeptPages} from '../../../src/overlay/caches/kept-pages.ts';
 import {LateOpens} from '../../../src/overlay/caches/late-opens.ts';
 import {createToldCells, MemoryOpens, ToldFiles} from '../../../src/overlay/caches/memory-opens.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
+import {type Context} from '../../../src/overlay/context.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
@@ -131,4 +134,19 @@ test('who has a file open that is gone hears what it was last', t => {
 	t.is(handles.pinOpenOf(file, 'file'), undefined);
 	handles.close(fh);
 	t.false(opens.lastSeen(file, fh, scratch));
+});
+
+test('the kernel may not cache the last attributes of a file that another node has removed', t => {
+	const {file, open, opens, read, scratch} = setUp();
+	read();
+	// All that GETATTR uses when the backing no longer has the file.
+	const ctx = {
+		guard: {read: () => -ERRNO.ESTALE},
+		inodes: {typeOf: () => S_IFREG},
+		memoryOpens: opens,
+		statx: scratch,
+		times: {attrTimeoutMs: KEPT_MS},
+	} as unknown as Context;
+	const caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
+	t.deepEqual(attributeOperations(ctx).getattr(caller, file, open()), {statx: scratch, attrTimeoutMs: 0});
 });
