@@ -8,7 +8,7 @@ import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {parsePath} from '../settings/config-values.ts';
 import {type Bundle} from '../doctor/support-bundle.ts';
-import {tar} from '../doctor/tar.ts';
+import {tar} from '../backup/tar.ts';
 import {type AddCommand} from './context.ts';
 import {examine} from './doctor.ts';
 

@@ -10,7 +10,7 @@ import {close, O, openat, openWithin} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {lookAgain, mkdirat, renameat2, symlinkat, unlinkat} from '../posix/names.ts';
 import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {type EchoKind, echoNameHash, encodeEcho, NO_INO} from '../overlay/echo-words.ts';
+import {type EchoKind, echoNameHash, encodeEcho, NO_INO} from './words.ts';
 import {type Act, isOfName, nameOf, namesOf, parentOf} from './acts.ts';
 
 /** A task for this process. */

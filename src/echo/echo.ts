@@ -5,7 +5,6 @@
 import {findMount} from '../gluster/mount-point.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {isNotNow, type JournalFiles} from '../journal/ports.ts';
-import {type Overlay} from '../overlay/overlay.ts';
 import {repeat, restAfter} from '../repeat.ts';
 import {type Act, actsOf, nameOf, namesOf, parentOf, toldOf} from './acts.ts';
 import {Reactions} from './reactions.ts';
@@ -88,10 +87,32 @@ const AGAIN_MS = 1000;
  */
 const CLOSED_MS = 2000;
 
-type EchoOverlay = Pick<
-	Overlay,
-	'mountpoint' | 'device' | 'pathOf' | 'fileOf' | 'namesIn' | 'admitEcho' | 'idleForMs'
->;
+export interface KnownFile {
+	/** Inode number in the backing, 16 hexadecimal digits. */
+	readonly ino: string;
+	readonly isDirectory: boolean;
+}
+
+/** What the echo needs of the overlay. */
+export interface EchoOverlay {
+	/** Without symbolic links. */
+	readonly mountpoint: string;
+	/** The device number of the mount, as /proc/PID/fdinfo shows it for inotify. */
+	readonly device: number;
+	/** The path of an inode that the kernel knows, from the root; null when it has no name. */
+	pathOf(nodeid: number): Uint8Array | null;
+	/** The file that an inode of the kernel stands for. */
+	fileOf(nodeid: number): KnownFile;
+	/** The names in a directory that the kernel knows, or has known. */
+	namesIn(nodeid: number): readonly Uint8Array[];
+	/** For how many ms nobody has asked this filesystem anything, or waited for an answer. Each call looks, and only then is it seen that somebody has. */
+	readonly idleForMs: number;
+	/**
+	 * Treats mutations by this process as echoes of other nodes' changes: they raise events and change nothing.
+	 * @returns a function to call when the process has ended
+	 */
+	admitEcho(pid: number): () => void;
+}
 
 export interface EchoOptions {
 	/** Undefined while it is not mounted. */

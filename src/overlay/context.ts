@@ -2,12 +2,12 @@
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
-import {Absentees} from './caches/noted-names.ts';
+import {NegativeLookups} from './caches/noted-names.ts';
 import {type Bindings} from './generations/bindings.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './generations/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
-import {ToldNames} from './caches/told-names.ts';
+import {DentryAges} from './caches/dentry-ages.ts';
 import {type Guard} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './locks/held-locks.ts';
@@ -17,7 +17,7 @@ import {type InodeTable} from './tables/inode-table.ts';
 import {type KeptPages} from './caches/kept-pages.ts';
 import {listAhead, type Listings} from './caches/listings.ts';
 import {type LateOpens} from './caches/late-opens.ts';
-import {type LeftNames} from './passthrough/left-names.ts';
+import {type FormerNames} from './passthrough/former-names.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
 import {type Nodes, statAt, statDescriptor} from './nodes.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
@@ -31,7 +31,7 @@ export interface CacheTimes {
 export interface ContextParts {
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
-	/** For `ToldNames`. */
+	/** For `DentryAges`. */
 	readonly inodeCells: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
@@ -43,10 +43,10 @@ export interface ContextParts {
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: LeftNames;
+	readonly left: FormerNames;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
-	/** For `Absentees`. */
+	/** For `NegativeLookups`. */
 	readonly absent: SharedArrayBuffer;
 	/** The inode number in the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
@@ -80,12 +80,12 @@ export class Context {
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: LeftNames;
+	readonly left: FormerNames;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
-	readonly #toldNames: ToldNames;
-	readonly #absentees: Absentees;
+	readonly #dentryAges: DentryAges;
+	readonly #negativeLookups: NegativeLookups;
 	/** The attributes of the current answer. */
 	readonly statx = Buffer.alloc(STATX_SIZE);
 	/** For the journal: state of the last removed file; null: nothing was removed, or the file has another name. */
@@ -111,8 +111,11 @@ export class Context {
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
 		// Where the kernel keeps no names, the private mount may still have the dentry of the last lookup.
-		this.#toldNames = new ToldNames(parts.inodeCells, Math.max(parts.times.entryTimeoutMs, PRIVATE_NAMES_MS));
-		this.#absentees = new Absentees(parts.absent, parts.freshness);
+		this.#dentryAges = new DentryAges(
+			parts.inodeCells,
+			Math.max(parts.times.entryTimeoutMs, PRIVATE_NAMES_MS),
+		);
+		this.#negativeLookups = new NegativeLookups(parts.absent, parts.freshness);
 	}
 
 	/** Whether a name exists although lookups answer ENOENT. That happens only while a server is away or has to be healed. */
@@ -145,7 +148,7 @@ export class Context {
 		if (nodeid === 0) return -ERRNO.ENFILE;
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.reuseOf(nodeid);
-		this.#toldNames.add(nodeid, this.freshness.nowMs, asker);
+		this.#dentryAges.add(nodeid, this.freshness.nowMs, asker);
 		// Not spread: V8 would build the object property by property, which took more than 2 µs of each LOOKUP.
 		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs: this.times.entryTimeoutMs};
 	}
@@ -153,13 +156,13 @@ export class Context {
 	/** Answers a LOOKUP from memory if the backing lacked the name a moment ago. @returns undefined: ask the backing */
 	stillAbsent(parent: number, name: Buffer): Entry | undefined {
 		const reuse = this.inodes.reuseOf(parent);
-		const isAbsent = this.times.entryTimeoutMs > 0 && this.#absentees.has({parent, reuse, name});
+		const isAbsent = this.times.entryTimeoutMs > 0 && this.#negativeLookups.has({parent, reuse, name});
 		return isAbsent ? this.nothing(true) : undefined;
 	}
 
 	/** Answers a LOOKUP of a name for which the backing has just said ENOENT. */
 	saidAbsent(parent: number, name: Buffer): Entry {
-		return this.nothing(this.#absentees.add({parent, reuse: this.inodes.reuseOf(parent), name}));
+		return this.nothing(this.#negativeLookups.add({parent, reuse: this.inodes.reuseOf(parent), name}));
 	}
 
 	/**
@@ -177,8 +180,8 @@ export class Context {
 	 * @param sinceMs when the lookup began, by performance.now()
 	 */
 	lookedAt(parent: number, directory: number, sinceMs: number): void {
-		const {isShared, doubtsPrivateNames} = this.freshness;
-		if (!isShared || doubtsPrivateNames) return;
+		const {isShared, mustRevalidateNames} = this.freshness;
+		if (!isShared || mustRevalidateNames) return;
 		if (this.listings.lookedUp(parent, performance.now() - sinceMs > UNKNOWN_MS))
 			listAhead(this.listings, parent, directory);
 	}
@@ -196,7 +199,7 @@ export class Context {
 	entryFor(directory: number, parent: number, name: Buffer, asker: number): Entry | number {
 		const {freshness, nodes, statx} = this;
 		const sinceMs = performance.now();
-		let result = freshness.doubtsPrivateNames ? undefined : statAt(directory, name, statx);
+		let result = freshness.mustRevalidateNames ? undefined : statAt(directory, name, statx);
 		if (result === undefined || (result === 0 && this.#isDoubted(asker)))
 			result = nodes.nameAnew(directory, parent, name, statx);
 		if (result < 0) return result;
@@ -205,16 +208,16 @@ export class Context {
 		return this.entry(parent, name, asker);
 	}
 
-	/** As in `ToldNames`, for the file in `statx`. */
+	/** As in `DentryAges`, for the file in `statx`. */
 	#isDoubted(asker: number): boolean {
 		const {isShared, nowMs} = this.freshness;
 		const nodeid = isShared ? this.knownNode() : 0;
-		return nodeid !== 0 && this.#toldNames.isDoubted(nodeid, nowMs, asker);
+		return nodeid !== 0 && this.#dentryAges.isDoubted(nodeid, nowMs, asker);
 	}
 
 	/** When the kernel last got a name of the file, as Date.now(). */
 	toldAtMs(nodeid: number): number {
-		return Date.now() - this.#toldNames.ageMs(nodeid);
+		return Date.now() - this.#dentryAges.ageMs(nodeid);
 	}
 
 	/** Node of the file whose attributes are in `statx`; 0: the kernel doesn't know the file. */

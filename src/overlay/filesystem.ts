@@ -10,7 +10,7 @@ import {BrickConnections} from './locks/brick-connections.ts';
 import {Committing} from './validation/committing.ts';
 import {type CacheTimes, Context, isVirtualName} from './context.ts';
 import {copyOperations, withCopy} from './generations/copy-operations.ts';
-import {CopyView} from './generations/copy-view.ts';
+import {CopyView} from '../copy/view.ts';
 import {type CurrentRoot} from './generations/current-root.ts';
 import {type Freshness} from './caches/freshness.ts';
 import {Guard} from './guard.ts';
@@ -19,7 +19,7 @@ import {MemoryOpens} from './caches/memory-opens.ts';
 import {alwaysMutates} from './mutating.ts';
 import {NewLocks} from './locks/new-locks.ts';
 import {Nodes} from './nodes.ts';
-import {AskedNames} from './caches/noted-names.ts';
+import {RevalidatedNames} from './caches/noted-names.ts';
 import {attributeOperations, xattrOperations} from './passthrough/attributes.ts';
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
@@ -207,7 +207,7 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 /** The objects that the stages of one thread share. */
 interface ThreadParts {
 	readonly ctx: Context;
-	readonly asked: AskedNames;
+	readonly asked: RevalidatedNames;
 	/** As `ctx.inoOf`, and for the root that of the generation in use. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
@@ -220,7 +220,7 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 	const {writeWaitMs: waitMs, isAnswered, isRepeated, onCutOff} = options;
 	const guard = new Guard({gate, root, waitMs, isAnswered, isRepeated, onCutOff});
 	const {freshness, times} = options;
-	const asked = new AskedNames(options.tables.asked, freshness);
+	const asked = new RevalidatedNames(options.tables.asked, freshness);
 	const nodes = new Nodes(inodes, handles, directories, freshness, asked);
 	const connections = new BrickConnections(options.connections, root, nodes);
 	const bindings = new Bindings({

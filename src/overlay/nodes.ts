@@ -5,7 +5,7 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
-import {type AskedNames} from './caches/noted-names.ts';
+import {type RevalidatedNames} from './caches/noted-names.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './caches/directory-cache.ts';
 import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
@@ -83,17 +83,17 @@ const findName = (directory: number, isIt: (name: CString) => boolean): CString 
 };
 
 /** Whether cached names and attributes may be older than the last lock. */
-type Doubts = Pick<
+type Staleness = Pick<
 	Freshness,
-	'isShared' | 'doubtsPrivateMount' | 'doubtsPrivateNames' | 'doubtsNames' | 'locks'
+	'isShared' | 'mustRevalidateAttributes' | 'mustRevalidateNames' | 'dentriesMayBeStale' | 'locks'
 >;
 
 export class Nodes {
 	readonly #inodes: InodeTable;
 	readonly #handles: HandleTable;
 	readonly #directories: DirectoryCache;
-	readonly #freshness: Doubts;
-	readonly #asked: AskedNames | undefined;
+	readonly #freshness: Staleness;
+	readonly #asked: RevalidatedNames | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
@@ -102,8 +102,8 @@ export class Nodes {
 		inodes: InodeTable,
 		handles: HandleTable,
 		directories: DirectoryCache,
-		freshness: Doubts,
-		asked?: AskedNames,
+		freshness: Staleness,
+		asked?: RevalidatedNames,
 	) {
 		this.#inodes = inodes;
 		this.#handles = handles;
@@ -208,7 +208,7 @@ export class Nodes {
 
 	/** Attributes of a descriptor, no older than the last lock on this node. */
 	descriptorNow(fd: number, into: Buffer): number {
-		return statDescriptor(fd, into, this.#freshness.doubtsPrivateMount);
+		return statDescriptor(fd, into, this.#freshness.mustRevalidateAttributes);
 	}
 
 	/** Opens the node's file. @returns a descriptor or a negative errno */
@@ -261,7 +261,7 @@ export class Nodes {
 		if (opened >= 0) return opened;
 		// After a lock, and before it is written, the kernel must look the name up again. The file that had the name before is only for processes
 		// that have it open.
-		const isToFollowName = this.#freshness.doubtsNames || (flags & O.ACCMODE) !== O.RDONLY;
+		const isToFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
 		if (isToFollowName && this.#inodes.placeOf(nodeid) !== undefined) return opened;
 		return this.#withOpenFile(nodeid, generation, opened, held => {
 			const fd = reopen(held, flags);
@@ -283,7 +283,7 @@ export class Nodes {
 
 	/** The same, but only if the private mount may have cached the name before the last lock. */
 	#askInDoubt(directory: number, parent: number, name: Buffer): number {
-		if (!this.#freshness.doubtsPrivateNames) return 0;
+		if (!this.#freshness.mustRevalidateNames) return 0;
 		const isKnown = this.#asked?.has({parent, reuse: this.#inodes.reuseOf(parent), name}) === true;
 		return isKnown ? 0 : this.#ask(directory, parent, name);
 	}

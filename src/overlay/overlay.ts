@@ -10,7 +10,7 @@ import {type JournalRecord} from '../journal/format.ts';
 import {type MountedRoot} from '../posix/mount.ts';
 import {isValidationMessage, type Validation, ValidationDesk} from './validation/asking.ts';
 import {type CacheTimes} from './context.ts';
-import {CopyView} from './generations/copy-view.ts';
+import {CopyView} from '../copy/view.ts';
 import {copyGeneration, copyOf, type CurrentRoot} from './generations/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './caches/directory-cache.ts';
@@ -28,6 +28,7 @@ import {SENTINELS} from './virtual/sentinels.ts';
 import {createSharedState, openTables, type SharedState, type Tables} from './tables/shared-state.ts';
 import {type VersionTable} from './tables/version-table.ts';
 import {VirtualPin} from './virtual/virtual-pin.ts';
+import {type EchoOverlay, type KnownFile} from '../echo/echo.ts';
 import {admitEcho} from './with-echo.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
@@ -153,13 +154,7 @@ class AttributeDrops {
 	}
 }
 
-interface KnownFile {
-	/** Inode number in the backing, 16 hexadecimal digits. */
-	readonly ino: string;
-	readonly isDirectory: boolean;
-}
-
-export interface Overlay extends AsyncDisposable {
+export interface Overlay extends EchoOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
 	/**
 	 * Serves new requests from this generation. An open handle is reopened on its next use: the file with the same inode number, else
@@ -200,23 +195,8 @@ export interface Overlay extends AsyncDisposable {
 	fileChanged(ino: bigint): Promise<boolean>;
 	/** Makes the kernel drop its dentry for a name that was added, removed or replaced. Parameters and result as for `fileChanged`. */
 	nameChanged(directoryIno: bigint, name: Uint8Array): Promise<boolean>;
-	/** Without symbolic links. */
-	readonly mountpoint: string;
-	/** The device number of the mount, as /proc/PID/fdinfo shows it for inotify. */
-	readonly device: number;
-	/** The path of an inode that the kernel knows, from the root; null when it has no name. */
-	pathOf(nodeid: number): Uint8Array | null;
-	/** The file that an inode of the kernel stands for. */
-	fileOf(nodeid: number): KnownFile;
-	/** The names in a directory that the kernel knows, or has known. */
-	namesIn(nodeid: number): readonly Uint8Array[];
 	/** To be called with what other nodes have changed. */
 	learn(records: readonly JournalRecord[]): void;
-	/**
-	 * Treats mutations by this process as echoes of other nodes' changes: they raise events and change nothing.
-	 * @returns a function to call when the process has ended
-	 */
-	admitEcho(pid: number): () => void;
 	/** Starts the thread of the next generation, ahead of a change of the server set. Resolves when the thread is ready. */
 	makeReady(): Promise<void>;
 	/**
@@ -230,8 +210,6 @@ export interface Overlay extends AsyncDisposable {
 	readonly records: JournalRing;
 	readonly versions: VersionTable;
 	stats(): OverlayStats;
-	/** For how many ms nobody has asked this filesystem anything, or waited for an answer. Each call looks, and only then is it seen that somebody has. */
-	readonly idleForMs: number;
 	/** Answered requests since the start, by opcode. */
 	readonly tallied: Session['tallied'];
 	/** Where the next hekafsd finds what it needs if this one is killed. */

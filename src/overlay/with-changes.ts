@@ -22,8 +22,8 @@ const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
 const CONTRADICTIONS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
 
 export interface Listeners {
-	readonly freshness: Pick<Freshness, 'lockHad' | 'nameMade'>;
-	/** Called for each name that only one of several clients can make, after `lockHad`. */
+	readonly freshness: Pick<Freshness, 'invalidateAfterLock' | 'nameMade'>;
+	/** Called for each name that only one of several clients can make, after `invalidateAfterLock`. */
 	readonly nameTaken: (parent: number, name: Buffer) => void;
 	readonly recorder: Pick<Recorder, 'pathOf' | 'record' | 'wrote' | 'closed' | 'bringToServers'>;
 	readonly copy: Pick<ChangedRing, 'noteName' | 'noteFile'>;
@@ -60,13 +60,13 @@ class ChangeNotifier {
 
 	/** The client will look again, and must see what the servers have just said. */
 	answered<T>(result: T): T {
-		if (CONTRADICTIONS.has(result)) this.#l.freshness.lockHad();
+		if (CONTRADICTIONS.has(result)) this.#l.freshness.invalidateAfterLock();
 		return result;
 	}
 
 	/** The client has a lock, or has done what scripts use as one: the previous holder may have changed any file. */
 	locked<T>(result: T): T {
-		if (isDone(result)) this.#l.freshness.lockHad();
+		if (isDone(result)) this.#l.freshness.invalidateAfterLock();
 		return this.answered(result);
 	}
 

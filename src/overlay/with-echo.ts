@@ -12,7 +12,7 @@ import {
 } from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {STATX, STATX_SIZE} from '../posix/statx.ts';
-import {decodeEcho, ECHO_KINDS, type EchoKind, echoNameHash, type EchoWord} from './echo-words.ts';
+import {decodeEcho, ECHO_KINDS, type EchoKind, echoNameHash, type EchoWord} from '../echo/words.ts';
 import {type Freshness} from './caches/freshness.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
 import {S_IFDIR, S_IFLNK, S_IFMT, S_IFREG} from './tables/identity.ts';
@@ -20,7 +20,7 @@ import {ROOT_NODE} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 import {opensForWriting} from './mutating.ts';
 import {isVirtualNode} from './virtual/sentinels.ts';
-import {type ToldFiles} from './caches/memory-opens.ts';
+import {type CachedAttributes} from './caches/memory-opens.ts';
 
 const PID = 0;
 const KIND = 1;
@@ -75,8 +75,8 @@ export interface EchoParts {
 	readonly inodes: InodeTable;
 	/** Inode number of the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
-	readonly freshness: Pick<Freshness, 'lockHad'>;
-	readonly told: Pick<ToldFiles, 'get'>;
+	readonly freshness: Pick<Freshness, 'invalidateAfterLock'>;
+	readonly told: Pick<CachedAttributes, 'get'>;
 }
 
 /** Nothing is there, or nothing any more. */
@@ -151,7 +151,7 @@ class EchoAnswers {
 		cells[INO_HIGH] = Number(BigInt.asIntN(32, number >> 32n));
 		cells[FROM] = from | 0;
 		// Never an event before the content: who is told reads what is there now, as who gets a lock does.
-		if (kind === 'fresh') this.#parts.freshness.lockHad();
+		if (kind === 'fresh') this.#parts.freshness.invalidateAfterLock();
 		return -ERRNO.EALREADY;
 	}
 

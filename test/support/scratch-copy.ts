@@ -9,7 +9,7 @@ import {CopyFollower, type CopyFollowerOptions} from '../../src/copy/follow.ts';
 import {inoOf, sizeOf, TREE, TYPE, typeOf} from '../../src/copy/record.ts';
 import {Scan, type ScanOptions} from '../../src/copy/scan.ts';
 import {CopyStore} from '../../src/copy/store.ts';
-import {type CopiedFile, CopyView} from '../../src/overlay/generations/copy-view.ts';
+import {type CopiedFile, CopyView} from '../../src/copy/view.ts';
 import {errnoName} from '../../src/posix/errno.ts';
 import {close} from '../../src/posix/files.ts';
 import {STATX} from '../../src/posix/statx.ts';

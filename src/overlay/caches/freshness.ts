@@ -8,7 +8,7 @@ import {msSince, steadyMs} from '../../steady-clock.ts';
 const LOCK = 0;
 /** Counts the locks that were taken. */
 const EPOCH = 1;
-const HAD_AT = 2;
+const LOCKED_AT = 2;
 /** How many nodes were noted, and of how many the attributes are dropped; both wrap. */
 const NOTED = 3;
 const DROPPED = 4;
@@ -95,11 +95,11 @@ export class Freshness {
 	}
 
 	/** Whether attributes cached by a private mount may be older than the last lock: then the servers are asked. */
-	get doubtsPrivateMount(): boolean {
-		return this.#hadWithin(PRIVATE_MS);
+	get mustRevalidateAttributes(): boolean {
+		return this.#lockedWithin(PRIVATE_MS);
 	}
 
-	/** The time as `hadSince` takes it: ms, 32 bits. */
+	/** The time as `lockedSince` takes it: ms, 32 bits. */
 	get nowMs(): number {
 		return this.#now();
 	}
@@ -120,11 +120,11 @@ export class Freshness {
 	}
 
 	/** Whether a lock was taken at that time or later. */
-	hadSince(ms: number): boolean {
+	lockedSince(ms: number): boolean {
 		const nowMs = this.#now();
 		const cells = this.#cells;
 		return (
-			Atomics.load(cells, EPOCH) !== 0 && msSince(Atomics.load(cells, HAD_AT), nowMs) <= msSince(ms, nowMs)
+			Atomics.load(cells, EPOCH) !== 0 && msSince(Atomics.load(cells, LOCKED_AT), nowMs) <= msSince(ms, nowMs)
 		);
 	}
 
@@ -134,13 +134,13 @@ export class Freshness {
 	}
 
 	/** Whether names cached by a private mount may be older than the last lock: then the servers are asked. */
-	get doubtsPrivateNames(): boolean {
-		return this.#hadWithin(PRIVATE_NAMES_MS);
+	get mustRevalidateNames(): boolean {
+		return this.#lockedWithin(PRIVATE_NAMES_MS);
 	}
 
 	/** Whether names cached by the kernel above the overlay may be older than the last lock. */
-	get doubtsNames(): boolean {
-		return this.#hadWithin(NAMES_MS);
+	get dentriesMayBeStale(): boolean {
+		return this.#lockedWithin(NAMES_MS);
 	}
 
 	/** To be called before the kernel gets attributes that the backing gave since `begin`. @returns whether the kernel may cache them */
@@ -167,7 +167,7 @@ export class Freshness {
 	 * To be called when a file is opened whose pages the kernel drops: it would read the new content no further than the length that it was told
 	 * of the old one.
 	 */
-	doubtLength(nodeid: number): void {
+	invalidateLength(nodeid: number): void {
 		if (this.#parts.isShared()) this.#parts.drop(nodeid);
 	}
 
@@ -178,19 +178,19 @@ export class Freshness {
 	 */
 	absentMs(isSought: boolean, otherwise: number): number {
 		if (!this.#parts.isShared()) return otherwise;
-		if (otherwise === 0 || !isSought || this.#hadWithin(ABSENT_PAUSE_MS)) return 0;
+		if (otherwise === 0 || !isSought || this.#lockedWithin(ABSENT_PAUSE_MS)) return 0;
 		Atomics.store(this.#cells, ABSENT_AT, this.#now());
 		Atomics.store(this.#cells, WAS_ABSENT, 1);
 		return this.isCurrent ? Math.min(otherwise, ABSENT_MS) : 0;
 	}
 
 	/** To be called before a client learns that it has a lock. After it returns, the kernel asks the overlay before it uses its caches. */
-	lockHad(): void {
+	invalidateAfterLock(): void {
 		if (!this.#parts.isShared()) return;
 		// Held to the end: the next client that gets a lock must not rely on caches that are not dropped yet.
 		this.#lock.run(() => {
 			const cells = this.#cells;
-			Atomics.store(cells, HAD_AT, this.#now());
+			Atomics.store(cells, LOCKED_AT, this.#now());
 			Atomics.add(cells, EPOCH, 1);
 			this.#dropNoted();
 			// The kernel gets these only after the drop, as with the reply to a mkdir. The next lock must find them.
@@ -219,9 +219,9 @@ export class Freshness {
 		Atomics.store(cells, DROPPED, to);
 	}
 
-	#hadWithin(ms: number): boolean {
+	#lockedWithin(ms: number): boolean {
 		if (Atomics.load(this.#cells, EPOCH) === 0) return false;
 		// Negative: another thread has just stored a later time.
-		return msSince(Atomics.load(this.#cells, HAD_AT), this.#now()) <= ms;
+		return msSince(Atomics.load(this.#cells, LOCKED_AT), this.#now()) <= ms;
 	}
 }

@@ -33,7 +33,7 @@ export const createToldCells = (): SharedArrayBuffer =>
 	new SharedArrayBuffer((HEADER + SLOTS * WORDS) * Int32Array.BYTES_PER_ELEMENT);
 
 /** One thread's view. */
-export class ToldFiles {
+export class CachedAttributes {
 	readonly #cells: Int32Array;
 	readonly #bytes: Uint8Array;
 	readonly #lock: SharedLock;
@@ -82,7 +82,7 @@ export interface MemoryOpensParts {
 	readonly inodes: InodeTable;
 	readonly handles: HandleTable;
 	readonly kept: KeptPages;
-	readonly told: ToldFiles;
+	readonly told: CachedAttributes;
 	readonly lateOpens: LateOpens;
 	readonly freshness: Freshness;
 	readonly root: CurrentRoot;
@@ -111,7 +111,7 @@ export class MemoryOpens {
 		const {inodes, handles, kept, told, lateOpens, freshness, root, attrTimeoutMs} = this.#parts;
 		if (!freshness.isShared || (flags & O.DIRECT) !== 0 || !kept.has(nodeid)) return undefined;
 		const at = told.get(nodeid, inodes.reuseOf(nodeid), scratch);
-		if (at === undefined || msSince(at, freshness.nowMs) > attrTimeoutMs || freshness.hadSince(at))
+		if (at === undefined || msSince(at, freshness.nowMs) > attrTimeoutMs || freshness.lockedSince(at))
 			return undefined;
 		if (!kept.isSame(nodeid, scratch)) return undefined;
 		const fh = handles.open({kind: 'file', nodeid, fd: -1, generation: 0, flags});

@@ -131,7 +131,7 @@ export const AGAIN_WITHIN_MS = 400;
 const isSought = ({since, at}: NameNote): boolean => msSince(since, at) >= SOUGHT_MS;
 
 /** One thread's view. */
-export class Absentees {
+export class NegativeLookups {
 	readonly #names: NotedNames;
 	readonly #freshness: Pick<Freshness, 'isShared' | 'namesAreCurrent' | 'namesEpoch' | 'nowMs'>;
 
@@ -167,7 +167,7 @@ export class Absentees {
 type Locks = Pick<Freshness, 'locks' | 'locksAtBegin' | 'nowMs'>;
 
 /** One thread's view. */
-export class AskedNames {
+export class RevalidatedNames {
 	readonly #names: NotedNames;
 	readonly #freshness: Locks;
 

@@ -13,9 +13,9 @@ import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
 import {DT} from '../../posix/names.ts';
 import {ctimeMs} from '../caches/kept-pages.ts';
 import {type Context} from '../context.ts';
-import {type CopiedFile, type CopyView} from './copy-view.ts';
+import {type CopiedFile, type CopyView} from '../../copy/view.ts';
 import {COPY_SERVES, copyGeneration, copyOf, type CurrentRoot} from './current-root.ts';
-import {GivenNames, keyOf} from '../passthrough/given-names.ts';
+import {ListedNames, keyOf} from '../passthrough/listed-names.ts';
 import {isLost} from '../guard.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
@@ -55,7 +55,7 @@ export type CopyOperations = Pick<
 
 export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => {
 	const {handles, held, bindings, root} = ctx;
-	const names = new GivenNames(handles);
+	const names = new ListedNames(handles);
 
 	/**
 	 * As on a mount, a file that has left its name is looked for among the other names of its directory. It counts only if it has changed

@@ -48,9 +48,9 @@ const filesystem = Buffer.alloc(STATFS_SIZE);
 /** This thread only reopens files that were open before, so cached names will do. */
 const NO_DOUBTS = {
 	isShared: false,
-	doubtsPrivateMount: false,
-	doubtsPrivateNames: false,
-	doubtsNames: false,
+	mustRevalidateAttributes: false,
+	mustRevalidateNames: false,
+	dentriesMayBeStale: false,
 	locks: 0,
 };
 

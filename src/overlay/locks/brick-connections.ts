@@ -5,7 +5,7 @@
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, read} from '../../posix/files.ts';
 import {cstring, type CString} from '../../posix/libc.ts';
-import {ClientSockets} from './client-sockets.ts';
+import {ClientSockets} from '../../gluster/client-sockets.ts';
 import {type CurrentRoot} from '../generations/current-root.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
 import {type Nodes} from '../nodes.ts';

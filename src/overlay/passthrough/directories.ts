@@ -5,7 +5,7 @@ import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
 import {type Context, isVirtualName} from '../context.ts';
-import {GivenNames, keyOf} from './given-names.ts';
+import {ListedNames, keyOf} from './listed-names.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
 import {isSettled} from '../caches/kept-pages.ts';
 
@@ -98,7 +98,7 @@ class Chunks {
 export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	const {guard, nodes, handles, bindings, listings, freshness} = ctx;
 	const chunks = new Chunks();
-	const names = new GivenNames(handles);
+	const names = new ListedNames(handles);
 
 	/** @returns the entry with a lookup reference; undefined for `.` and `..`, or when the name was removed meanwhile */
 	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
@@ -183,7 +183,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 * mount has cached them with the names, except after a lock on this node: then each one would ask the servers.
 	 */
 	const attributesFrom = (offset: bigint): number => {
-		const cheap = freshness.isShared && !freshness.doubtsPrivateNames;
+		const cheap = freshness.isShared && !freshness.mustRevalidateNames;
 		return offset === 0n && !cheap ? UNASKED : Infinity;
 	};
 

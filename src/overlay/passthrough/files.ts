@@ -162,7 +162,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 						close(fd);
 						return anew;
 					}
-					ctx.freshness.doubtLength(nodeid);
+					ctx.freshness.invalidateLength(nodeid);
 				}
 				ctx.memoryOpens.seen(nodeid, ctx.statx);
 				return openHandle(nodeid, fd, flags, generation, keep);

@@ -29,7 +29,7 @@ export const NEXT = 12;
 /** Digest of the time stamps and size with which the kernel may keep the file's pages; two words, 0: none (kept-pages.ts). */
 export const STAMP_LOW = 13;
 export const STAMP_HIGH = 14;
-/** When the kernel was last told a name of the file (told-names.ts). */
+/** When the kernel was last told a name of the file (dentry-ages.ts). */
 export const TOLD_AT = 15;
 
 export const FLAG_USED = 1;
@@ -38,7 +38,7 @@ export const FLAG_HASHED = 2;
 export const FLAG_DISCARDED = 4;
 /** The file's mtime was ahead of this node's clock when the kernel was told it (kept-pages.ts). */
 export const FLAG_AHEAD = 8;
-/** Bits of FLAGS: stands for the thread that found the file's dentry expired; 0: none did (told-names.ts). */
+/** Bits of FLAGS: stands for the thread that found the file's dentry expired; 0: none did (dentry-ages.ts). */
 export const ASKER_SHIFT = 8;
 export const ASKER_MASK = 0xffff << ASKER_SHIFT;
 

@@ -21,8 +21,8 @@ import {createSlabBuffer} from './slab.ts';
 import {createNotedNames} from '../caches/noted-names.ts';
 import {createStagingCells, StagingTable} from '../validation/staging-table.ts';
 import {LateOpens} from '../caches/late-opens.ts';
-import {createLeftCells, LeftNames} from '../passthrough/left-names.ts';
-import {createToldCells, ToldFiles} from '../caches/memory-opens.ts';
+import {createLeftCells, FormerNames} from '../passthrough/former-names.ts';
+import {createToldCells, CachedAttributes} from '../caches/memory-opens.ts';
 import {createVersionBuffers, VersionTable} from './version-table.ts';
 import {createWriteCounts, WriteCounts} from '../recorder.ts';
 
@@ -95,7 +95,7 @@ export interface Tables {
 	readonly gate: GateReader;
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
-	/** For `ToldNames`. */
+	/** For `DentryAges`. */
 	readonly inodeCells: SharedArrayBuffer;
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
@@ -108,12 +108,12 @@ export interface Tables {
 	readonly versions: VersionTable;
 	readonly changed: ChangedRing;
 	readonly listings: Listings;
-	readonly told: ToldFiles;
+	readonly told: CachedAttributes;
 	readonly lateOpens: LateOpens;
-	readonly left: LeftNames;
-	/** For `Absentees`. */
+	readonly left: FormerNames;
+	/** For `NegativeLookups`. */
 	readonly absent: SharedArrayBuffer;
-	/** For `AskedNames`. */
+	/** For `RevalidatedNames`. */
 	readonly asked: SharedArrayBuffer;
 	readonly rules: CommitRules;
 	readonly staging: StagingTable;
@@ -139,9 +139,9 @@ export const openTables = (state: SharedState): Tables => {
 		versions: new VersionTable(state),
 		changed: new ChangedRing(state.changed),
 		listings: new Listings(state.listings),
-		told: new ToldFiles(state.told),
+		told: new CachedAttributes(state.told),
 		lateOpens: new LateOpens(state),
-		left: new LeftNames(state.left, inoOf),
+		left: new FormerNames(state.left, inoOf),
 		absent: state.absent,
 		asked: state.asked,
 		rules: new CommitRules(state.rules),

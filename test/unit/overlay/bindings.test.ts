@@ -33,9 +33,9 @@ const setUp = (t: ExecutionContext) => {
 		);
 	const doubts = {
 		isShared: false,
-		doubtsPrivateMount: false,
-		doubtsPrivateNames: false,
-		doubtsNames: false,
+		mustRevalidateAttributes: false,
+		mustRevalidateNames: false,
+		dentriesMayBeStale: false,
 		locks: 0,
 	};
 	const nodes = new Nodes(inodes, handles, directories, doubts);

@@ -66,7 +66,7 @@ test('attributes are dropped again when a lock has overtaken their reply', t => 
 	const ops = setUp('open', new Freshness(cells, parts));
 	ops.isLocal(OPCODE.GETATTR, ROOT_NODE, -1, undefined);
 	ops.getattr(CALLER, ROOT_NODE, undefined);
-	new Freshness(cells, parts).lockHad();
+	new Freshness(cells, parts).invalidateAfterLock();
 	ops.replied();
 	t.deepEqual(dropped, [ROOT_NODE, ROOT_NODE]);
 });

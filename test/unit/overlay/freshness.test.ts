@@ -25,13 +25,13 @@ test('a lock drops what was told since the lock before', t => {
 	t.true(freshness.told(5));
 	t.true(freshness.told(6));
 	freshness.replied();
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, 6]);
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, 6]);
 	freshness.begin();
 	t.true(freshness.told(6));
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, 6, 6]);
 });
 
@@ -39,9 +39,9 @@ test('attributes in the reply to a request that is a lock are dropped by the nex
 	const {dropped, thread, freshness} = setUp();
 	freshness.begin();
 	freshness.told(5);
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	dropped.length = 0;
-	thread().lockHad();
+	thread().invalidateAfterLock();
 	t.deepEqual(dropped, [5]);
 });
 
@@ -50,7 +50,7 @@ test('attributes are dropped after their reply if a lock came before it', t => {
 	freshness.begin();
 	freshness.told(5);
 	freshness.told(6);
-	thread().lockHad();
+	thread().invalidateAfterLock();
 	dropped.length = 0;
 	freshness.replied();
 	freshness.replied();
@@ -60,7 +60,7 @@ test('attributes are dropped after their reply if a lock came before it', t => {
 test('what was asked for before a lock is not kept, whichever thread had it', t => {
 	const {thread, freshness} = setUp();
 	freshness.begin();
-	thread().lockHad();
+	thread().invalidateAfterLock();
 	t.false(freshness.told(5));
 	freshness.begin();
 	t.true(freshness.told(5));
@@ -71,11 +71,11 @@ test('after too many notes all files are dropped, then notes count again', t => 
 	freshness.begin();
 	for (let n = 0; n <= 8192; n++) freshness.told(2);
 	freshness.replied();
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, ALL);
 	freshness.begin();
 	freshness.told(3);
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [...ALL, 3]);
 });
 
@@ -92,7 +92,7 @@ test('notes that come while others are dropped, so many that they are written ov
 			for (let n = 0; n < 8192; n++) other.told(2);
 		}
 	};
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, ...ALL]);
 });
 
@@ -109,7 +109,7 @@ test('the lock waits until a name that is kept as absent has expired, and none i
 	freshness.begin();
 	freshness.absentMs(true, 800);
 	const before = performance.now();
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	// The clock of the test stands still: all of it was left.
 	t.true(performance.now() - before >= 99);
 	freshness.begin();
@@ -121,7 +121,7 @@ test('the lock waits until a name that is kept as absent has expired, and none i
 		t.is(freshness.absentMs(true, 800), 50);
 		clock.ms += 100;
 		const again = performance.now();
-		freshness.lockHad();
+		freshness.invalidateAfterLock();
 		return performance.now() - again;
 	});
 	t.true(Math.min(...waits) < 90, waits.join());
@@ -130,53 +130,55 @@ test('the lock waits until a name that is kept as absent has expired, and none i
 test('an absent name that was looked up before a lock is not kept', t => {
 	const {clock, thread, freshness} = setUp();
 	freshness.begin();
-	thread().lockHad();
+	thread().invalidateAfterLock();
 	clock.ms += 10_001;
 	t.is(freshness.absentMs(true, 800), 0);
 });
 
 test('the servers are asked, and names looked at again, for a while after a lock', t => {
 	const {clock, freshness} = setUp(true, 2 ** 31 - 400);
-	t.false(freshness.doubtsPrivateMount || freshness.doubtsPrivateNames || freshness.doubtsNames);
-	freshness.lockHad();
+	t.false(
+		freshness.mustRevalidateAttributes || freshness.mustRevalidateNames || freshness.dentriesMayBeStale,
+	);
+	freshness.invalidateAfterLock();
 	clock.ms += 150;
-	t.true(freshness.doubtsPrivateNames);
+	t.true(freshness.mustRevalidateNames);
 	clock.ms += 1;
-	t.false(freshness.doubtsPrivateNames);
+	t.false(freshness.mustRevalidateNames);
 	clock.ms += 149;
-	t.true(freshness.doubtsPrivateMount && freshness.doubtsNames);
+	t.true(freshness.mustRevalidateAttributes && freshness.dentriesMayBeStale);
 	clock.ms += 1;
-	t.false(freshness.doubtsPrivateMount);
+	t.false(freshness.mustRevalidateAttributes);
 	clock.ms += 699;
-	t.true(freshness.doubtsNames);
+	t.true(freshness.dentriesMayBeStale);
 	clock.ms += 1;
-	t.false(freshness.doubtsNames);
+	t.false(freshness.dentriesMayBeStale);
 });
 
 test('nothing of that where nobody else can change the files', t => {
 	const {dropped, freshness} = setUp(false);
 	freshness.begin();
 	t.true(freshness.told(5));
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.true(freshness.told(5));
 	t.deepEqual(dropped, []);
 	t.is(freshness.absentMs(false, 800), 800);
-	t.false(freshness.doubtsNames);
+	t.false(freshness.dentriesMayBeStale);
 });
 
 test('a lock of weeks ago raises no doubts', t => {
 	const {clock, thread} = setUp();
-	thread().lockHad();
+	thread().invalidateAfterLock();
 	const since = clock.ms | 0;
 	clock.ms += 30 * 86_400_000;
 	const late = thread();
-	t.false(late.doubtsNames || late.doubtsPrivateMount || late.doubtsPrivateNames);
-	t.false(late.hadSince(clock.ms | 0));
-	t.true(late.hadSince(since));
+	t.false(late.dentriesMayBeStale || late.mustRevalidateAttributes || late.mustRevalidateNames);
+	t.false(late.lockedSince(clock.ms | 0));
+	t.true(late.lockedSince(since));
 	const before = clock.ms | 0;
 	clock.ms += 61_000;
-	late.lockHad();
-	t.true(late.hadSince(before));
+	late.invalidateAfterLock();
+	t.true(late.lockedSince(before));
 });
 
 test('after more notes than 31 bits count, a lock drops the attributes of all files', t => {
@@ -189,6 +191,6 @@ test('after more notes than 31 bits count, a lock drops the attributes of all fi
 		nodes: () => ALL,
 		drop: (nodeid: number) => void dropped.push(nodeid),
 	};
-	new Freshness(buffer, parts, () => 1000).lockHad();
+	new Freshness(buffer, parts, () => 1000).invalidateAfterLock();
 	t.deepEqual(dropped, ALL);
 });

@@ -11,7 +11,7 @@ import {
 	createConnectionCells,
 	isKept,
 } from '../../../src/overlay/locks/brick-connections.ts';
-import {ClientSockets} from '../../../src/overlay/locks/client-sockets.ts';
+import {ClientSockets} from '../../../src/gluster/client-sockets.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';

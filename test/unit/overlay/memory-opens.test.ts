@@ -9,7 +9,7 @@ import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-lay
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {KeptPages} from '../../../src/overlay/caches/kept-pages.ts';
 import {LateOpens} from '../../../src/overlay/caches/late-opens.ts';
-import {createToldCells, MemoryOpens, ToldFiles} from '../../../src/overlay/caches/memory-opens.ts';
+import {createToldCells, MemoryOpens, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
 import {type Context} from '../../../src/overlay/context.ts';
@@ -39,7 +39,7 @@ const setUp = ({shared = true} = {}) => {
 	};
 	// All of it that is called here; a whole one needs a root directory.
 	const root = {wake} as unknown as CurrentRoot;
-	const told = new ToldFiles(createToldCells());
+	const told = new CachedAttributes(createToldCells());
 	const all = {inodes, handles, kept, told, lateOpens, freshness, root, attrTimeoutMs: KEPT_MS};
 	const opens = new MemoryOpens(all);
 	const file = inodes.reference(
@@ -84,7 +84,7 @@ test('not when it was seen to have changed, or was changed here', t => {
 test('not after a lock, until it was seen again; what was asked for before the lock does not count', t => {
 	const {clock, file, freshness, open, opens, read} = setUp();
 	read();
-	freshness.lockHad();
+	freshness.invalidateAfterLock();
 	t.is(open(), 0);
 	clock.ms += 1;
 	opens.seen(file, attributes(5));

@@ -7,7 +7,7 @@ import {type Caller, type LockRequest} from '../../../src/fuse/filesystem.ts';
 import {type BindingParts, Bindings} from '../../../src/overlay/generations/bindings.ts';
 import {type Context} from '../../../src/overlay/context.ts';
 import {copyOperations} from '../../../src/overlay/generations/copy-operations.ts';
-import {CopyView} from '../../../src/overlay/generations/copy-view.ts';
+import {CopyView} from '../../../src/copy/view.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';

@@ -1,12 +1,12 @@
 /** What the process that repeats changes is answered, and what others find who are led to the same nodes. */
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
-import {type EchoKind, encodeEcho, NO_INO} from '../../../src/overlay/echo-words.ts';
+import {type EchoKind, encodeEcho, NO_INO} from '../../../src/echo/words.ts';
 import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {createToldCells, ToldFiles} from '../../../src/overlay/caches/memory-opens.ts';
+import {createToldCells, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
 import {admitEcho, createEchoCells, withEcho} from '../../../src/overlay/with-echo.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
@@ -22,7 +22,7 @@ const setUp = () => {
 	const inodes = new InodeTable({nodes: createInodeCells(256), names: createSlabBuffer(4096)});
 	const identity = {inoLow: INO, inoHigh: 0, birth: 0, type: S_IFREG};
 	const file = inodes.reference(identity, ROOT_NODE, Buffer.from('f'));
-	const told = new ToldFiles(createToldCells());
+	const told = new CachedAttributes(createToldCells());
 	/** The file is gone; no other operation may be asked for a node that the table does not have. */
 	const gone: Partial<FilesystemOps> = {lookup: () => -ENOENT, getattr: () => -ESTALE};
 	const cells = createEchoCells();
@@ -31,7 +31,7 @@ const setUp = () => {
 		cells,
 		inodes,
 		inoOf: () => BigInt(INO),
-		freshness: {lockHad: () => undefined},
+		freshness: {invalidateAfterLock: () => undefined},
 		told,
 	});
 	/** The process looks the file up after this word. */

@@ -23,7 +23,7 @@ export const keyOf = (bytes: Uint8Array, from = 0): number => {
 };
 
 /** For one thread: `resume`, then `has` and `add` for each name, then `keep`. */
-export class GivenNames {
+export class ListedNames {
 	readonly #handles: HandleTable;
 	readonly #cells = new Float64Array(HEADER + NAMES_MAX * PAIR);
 	readonly #bytes = new Uint8Array(this.#cells.buffer);

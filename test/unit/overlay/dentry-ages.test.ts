@@ -1,7 +1,7 @@
 /** Which lookups make the overlay ask the servers. */
 import test from 'ava';
 import {createInodeCells, FIRST_NODE} from '../../../src/overlay/tables/inode-layout.ts';
-import {TOGETHER_MS, ToldNames} from '../../../src/overlay/caches/told-names.ts';
+import {TOGETHER_MS, DentryAges} from '../../../src/overlay/caches/dentry-ages.ts';
 
 const VALID_MS = 800;
 const [ONE, OTHER] = [4711, 4712];
@@ -9,7 +9,7 @@ const [ONE, OTHER] = [4711, 4712];
 /** Two threads of the overlay, with times from `startMs` on. */
 const setUp = (startMs = 5000) => {
 	const nodes = createInodeCells(128);
-	const [telling, asking] = [new ToldNames(nodes, VALID_MS), new ToldNames(nodes, VALID_MS)];
+	const [telling, asking] = [new DentryAges(nodes, VALID_MS), new DentryAges(nodes, VALID_MS)];
 	return {
 		tell: (ms: number, thread: number | undefined) => telling.add(FIRST_NODE, (startMs + ms) | 0, thread),
 		isDoubted: (ms: number, thread: number) => asking.isDoubted(FIRST_NODE, (startMs + ms) | 0, thread),

@@ -14,7 +14,7 @@ export const TOGETHER_MS = 20;
 /** Never 0. Two threads with the same one are taken for one, which costs a question. */
 const tagOf = (thread: number): number => (1 + (thread % (ASKER_MASK >>> ASKER_SHIFT))) << ASKER_SHIFT;
 
-export class ToldNames {
+export class DentryAges {
 	readonly #cells: Int32Array;
 	readonly #validMs: number;
 

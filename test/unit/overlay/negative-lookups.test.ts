@@ -2,7 +2,7 @@
 import test from 'ava';
 import {
 	ABSENT_KEPT_MS,
-	Absentees,
+	NegativeLookups,
 	AGAIN_WITHIN_MS,
 	createNotedNames,
 	type NameThere,
@@ -23,17 +23,17 @@ const setUp = (shared = true) => {
 	const thread = (): Freshness => new Freshness(buffer, parts, () => clock.ms);
 	const freshness = thread();
 	freshness.begin();
-	const absentees = new Absentees(cells, freshness);
+	const negativeLookups = new NegativeLookups(cells, freshness);
 	return {
 		clock,
 		thread,
 		freshness,
-		absentees,
-		of: (other: Freshness) => new Absentees(cells, other),
+		negativeLookups,
+		of: (other: Freshness) => new NegativeLookups(cells, other),
 		/** It is looked for until it is remembered. */
 		seek: (there: NameThere): void => {
 			for (let ms = 0; ms <= SOUGHT_MS; ms += STEP_MS) {
-				absentees.add(there);
+				negativeLookups.add(there);
 				clock.ms += STEP_MS;
 			}
 			clock.ms -= STEP_MS;
@@ -42,56 +42,56 @@ const setUp = (shared = true) => {
 };
 
 test('an absent name is remembered for a moment, in its directory only', t => {
-	const {clock, absentees, seek} = setUp();
-	t.false(absentees.has(THERE));
+	const {clock, negativeLookups, seek} = setUp();
+	t.false(negativeLookups.has(THERE));
 	seek(THERE);
-	t.true(absentees.has(THERE));
-	t.false(absentees.has({...THERE, parent: 2}));
-	t.false(absentees.has({...THERE, reuse: 1}), 'another directory has the number now');
-	t.false(absentees.has({...THERE, name: Buffer.from('other')}));
+	t.true(negativeLookups.has(THERE));
+	t.false(negativeLookups.has({...THERE, parent: 2}));
+	t.false(negativeLookups.has({...THERE, reuse: 1}), 'another directory has the number now');
+	t.false(negativeLookups.has({...THERE, name: Buffer.from('other')}));
 	clock.ms += ABSENT_KEPT_MS;
-	t.false(absentees.has(THERE));
-	t.true(absentees.add(THERE), 'it still is looked for');
+	t.false(negativeLookups.has(THERE));
+	t.true(negativeLookups.add(THERE), 'it still is looked for');
 });
 
 test('the time for which a name was remembered is no pause in the looks for it', t => {
-	const {clock, absentees, seek} = setUp();
+	const {clock, negativeLookups, seek} = setUp();
 	seek(THERE);
 	clock.ms += ABSENT_KEPT_MS + AGAIN_WITHIN_MS - 1;
-	t.true(absentees.add(THERE));
+	t.true(negativeLookups.add(THERE));
 	clock.ms += ABSENT_KEPT_MS + AGAIN_WITHIN_MS;
-	t.false(absentees.add(THERE));
+	t.false(negativeLookups.add(THERE));
 });
 
 test('only a name that is looked for again and again is remembered', t => {
-	const {clock, absentees} = setUp();
-	for (let n = 0; n < 100; n++) t.false(absentees.add(THERE), 'a hundred times in a moment');
+	const {clock, negativeLookups} = setUp();
+	for (let n = 0; n < 100; n++) t.false(negativeLookups.add(THERE), 'a hundred times in a moment');
 	for (let n = 0; n < 10; n++) {
 		clock.ms += SOUGHT_MS;
-		t.false(absentees.add(THERE), 'now and then');
+		t.false(negativeLookups.add(THERE), 'now and then');
 	}
 	clock.ms += STEP_MS;
-	t.false(absentees.add(THERE));
+	t.false(negativeLookups.add(THERE));
 	clock.ms += SOUGHT_MS - STEP_MS;
-	t.true(absentees.add(THERE));
+	t.true(negativeLookups.add(THERE));
 });
 
 test('nothing is remembered beyond a lock or a new name, whichever thread it came from', t => {
-	for (const happens of ['lockHad', 'nameMade'] as const) {
-		const {thread, freshness, absentees, seek} = setUp();
+	for (const happens of ['invalidateAfterLock', 'nameMade'] as const) {
+		const {thread, freshness, negativeLookups, seek} = setUp();
 		seek(THERE);
 		thread()[happens]();
-		t.false(absentees.has(THERE), happens);
-		t.false(absentees.add(THERE), `${happens}, asked before`);
+		t.false(negativeLookups.has(THERE), happens);
+		t.false(negativeLookups.add(THERE), `${happens}, asked before`);
 		freshness.begin();
-		t.true(absentees.add(THERE));
+		t.true(negativeLookups.add(THERE));
 	}
 });
 
 test('of a local directory nothing is remembered: it answers as quickly itself', t => {
-	const {absentees, seek} = setUp(false);
+	const {negativeLookups, seek} = setUp(false);
 	seek(THERE);
-	t.false(absentees.has(THERE));
+	t.false(negativeLookups.has(THERE));
 });
 
 test('what one thread was told all threads know', t => {
@@ -101,36 +101,36 @@ test('what one thread was told all threads know', t => {
 });
 
 test('a hundred names that are looked for in turn are all remembered', t => {
-	const {clock, absentees} = setUp();
+	const {clock, negativeLookups} = setUp();
 	const names = Array.from({length: 100}, (_, n) => ({...THERE, name: Buffer.from(`absent${n}`)}));
 	for (let ms = 0; ms <= SOUGHT_MS; ms += STEP_MS) {
 		clock.ms += STEP_MS;
-		for (const there of names) absentees.add(there);
+		for (const there of names) negativeLookups.add(there);
 	}
-	t.is(names.filter(there => absentees.has(there)).length, names.length);
+	t.is(names.filter(there => negativeLookups.has(there)).length, names.length);
 });
 
 test('a name is never taken for another one, however many there are', t => {
-	const {absentees, seek} = setUp();
+	const {negativeLookups, seek} = setUp();
 	const names = Array.from({length: 5000}, (_, n) => Buffer.from(`name-${n}`));
 	for (const name of names) {
-		t.false(absentees.has({...THERE, name}));
+		t.false(negativeLookups.has({...THERE, name}));
 		seek({...THERE, name});
-		t.true(absentees.has({...THERE, name}));
+		t.true(negativeLookups.has({...THERE, name}));
 	}
 	const long = Buffer.alloc(65, 'x');
 	seek({...THERE, name: long});
-	t.false(absentees.has({...THERE, name: long}), 'too long to be remembered');
-	t.false(absentees.has({...THERE, name: long.subarray(0, 64)}));
+	t.false(negativeLookups.has({...THERE, name: long}), 'too long to be remembered');
+	t.false(negativeLookups.has({...THERE, name: long.subarray(0, 64)}));
 });
 
 test('a name that was absent weeks ago is asked for', t => {
-	const {clock, absentees, seek} = setUp();
+	const {clock, negativeLookups, seek} = setUp();
 	seek(THERE);
-	t.true(absentees.has(THERE));
+	t.true(negativeLookups.has(THERE));
 	for (const days of [25, 40]) {
 		clock.ms += days * 86_400_000;
-		t.false(absentees.has(THERE), `${days} days`);
+		t.false(negativeLookups.has(THERE), `${days} days`);
 		clock.ms -= days * 86_400_000;
 	}
 });

@@ -9,13 +9,13 @@ import {
 	RECORD,
 	sizeOf,
 	TREE,
-} from '../../copy/record.ts';
-import {ERRNO} from '../../posix/errno.ts';
-import {close, lseek, O, openat, pread} from '../../posix/files.ts';
-import {AT_FDCWD, cstring, type CString} from '../../posix/libc.ts';
-import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
-import {STATX_SIZE} from '../../posix/statx.ts';
-import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
+} from './record.ts';
+import {ERRNO} from '../posix/errno.ts';
+import {close, lseek, O, openat, pread} from '../posix/files.ts';
+import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
+import {DIRENT64, getdents64, nameLengthOf} from '../posix/names.ts';
+import {STATX_SIZE} from '../posix/statx.ts';
+import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 
 const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
 const SEEK_SET = 0;

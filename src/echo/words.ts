@@ -1,5 +1,5 @@
 /**
- * Words that the process which repeats other nodes' changes (src/echo/) sends to the overlay before each change. It looks up a name of this
+ * Words that the process which repeats other nodes' changes (echo-process.ts) sends to the overlay before each change. It looks up a name of this
  * form in the root directory: so the word arrives in order, at the mount in which the change is repeated, and causes no event.
  */
 import {crc32} from 'node:zlib';

@@ -2,7 +2,7 @@ import {execFileSync} from 'node:child_process';
 import test from 'ava';
 import {inputChains} from '../../../src/doctor/observe-network.ts';
 import {parseVersion} from '../../../src/doctor/observe-machine.ts';
-import {tar} from '../../../src/doctor/tar.ts';
+import {tar} from '../../../src/backup/tar.ts';
 
 test('what tar(1) reads is what was written', t => {
 	const entries = [
