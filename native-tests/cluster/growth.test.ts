@@ -1,8 +1,9 @@
 /** The server set changes under load: no operation fails, nothing is lost. */
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, config, hurrying, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
@@ -47,8 +48,18 @@ nativeTest(
 			longestChangeMs = Math.max(longestChangeMs, tookMs);
 			t.log(`${what}: ${tookMs} ms`);
 		};
-		for (const host of [h2, h3, h4]) await timed(`${host.name} joins`, async () => config(host, 'serve'));
-		await timed('h4 leaves', async () => config(h4, 'retire'));
+		let epoch = 1;
+		const change = async (host: Host, word: string): Promise<void> => {
+			const line = `in use, epoch ${++epoch}`;
+			const follows = (each: Host): boolean => cluster.outputOf(each).includes(line);
+			const done = config(host, word);
+			await hurrying([h1, h2, h3], async () =>
+				Promise.race([done, waitFor(() => [h1, h2, h3].every(follows), {what: line})]),
+			);
+			await done;
+		};
+		for (const host of [h2, h3, h4]) await timed(`${host.name} joins`, async () => change(host, 'serve'));
+		await timed('h4 leaves', async () => change(h4, 'retire'));
 		for (const host of [h1, h2, h3]) await host.writeFile(STOP_FILE, '');
 		for (const [i, report] of (await writers).entries()) {
 			const {rounds, longestOperationMs, medianMs, longestMs, longestAt} = report;

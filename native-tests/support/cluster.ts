@@ -73,6 +73,16 @@ export const config = async (host: Host, ...args: readonly string[]): Promise<st
 	return result.stdout;
 };
 
+/**
+ * Has the writers (writer.ts) of these hosts work without rest during the action, so that it meets operations under way. Afterwards they
+ * rest: at full speed they keep two processors busy, and all that the test waits for takes twice as long.
+ */
+export const hurrying = async (hosts: readonly Host[], action: () => Promise<unknown>): Promise<void> => {
+	await Promise.all(hosts.map(async host => host.run(['rm', '-f', '/run/rest-writing'])));
+	await action();
+	await Promise.all(hosts.map(async host => host.writeFile('/run/rest-writing', '')));
+};
+
 /** Names, types, modes, owners, links and content of everything on a host's brick, as one text. */
 export const brickContent = async (host: Host): Promise<string> =>
 	host.shell(

@@ -1,6 +1,7 @@
 /**
  * A program that writes below a directory as scripts do, again and again, and says in the end what became of it:
  * `node writer.js ROOT NAME STOPFILE`: ends when STOPFILE exists, or after five minutes. Standard output: one WriterReport.
+ * While /run/rest-writing exists it works a quarter of the time (`hurrying` in cluster.ts).
  */
 import fs from 'node:fs';
 import path from 'node:path';
@@ -23,6 +24,10 @@ export interface WriterReport {
 }
 
 const PAUSE_MS = 10;
+const REST_FILE = '/run/rest-writing';
+/** Times the length of a round. */
+const REST_SHARE = 3;
+const REST_MAX_MS = 1000;
 const LIMIT_MS = 300_000;
 
 const append = (file: string, line: string): void => fs.appendFileSync(file, `${line}\n`);
@@ -82,7 +87,9 @@ const run = (root: string, name: string, stopFile: string): WriterReport => {
 			longestMs = tookMs;
 			longestAt = new Date().toISOString();
 		}
-		Atomics.wait(sleeping, 0, 0, PAUSE_MS);
+		const restsUntilMs = performance.now() + Math.min(REST_MAX_MS, REST_SHARE * tookMs);
+		do Atomics.wait(sleeping, 0, 0, PAUSE_MS);
+		while (fs.existsSync(REST_FILE) && performance.now() < restsUntilMs);
 	}
 	const lines = fs.readFileSync(at('log'), 'utf8').trim().split('\n').map(Number);
 	const found = new Set(lines);
