@@ -36,10 +36,19 @@ export interface WorkerProblem {
 	readonly hekafsFuseProblem: string;
 }
 
+/**
+ * Serves the session that started this thread; returns when it has ended or this thread is no longer needed.
+ * To be called by the module named as `SessionOptions.workerModule`.
+ */
+export const serve = (ops: FilesystemOps): void => {
+	const {fuse} = workerData as {readonly fuse: WorkerContext};
+	const report = (problem: string): void =>
+		parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
+	new ServingThread(fuse, ops, report).run();
+};
+
 /** Largest answers that are not file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
 const MIN_REPLY_CAPACITY = 65536;
-
-const errnoOf = (failure: ParseFailure): number => (failure === 'opcode' ? -ERRNO.ENOSYS : -ERRNO.EINVAL);
 
 /** Serves requests in one worker thread. `run` returns when the session has ended or this worker is surplus. */
 class ServingThread {
@@ -102,22 +111,6 @@ class ServingThread {
 		control.stopServing(slot);
 	}
 
-	/**
-	 * @param error the errno of read(2) on the device
-	 * @returns whether to go on reading
-	 */
-	#mayReadOn(error: number): boolean {
-		// ENOENT: the request was interrupted before it was read.
-		if (error === -ERRNO.EINTR || error === -ERRNO.EAGAIN || error === -ERRNO.ENOENT) return true;
-		if (error === -ERRNO.ENODEV) this.#control.end('unmounted');
-		else if (error === -ERRNO.ECONNABORTED) this.#control.end('aborted');
-		else {
-			this.#report(`can't read requests from /dev/fuse: ${errnoName(error)}`);
-			this.#control.end('failed');
-		}
-		return false;
-	}
-
 	/** Handles the message in the request buffer; never throws. Public for the tests. */
 	handle(length: number): void {
 		const request = this.#request;
@@ -149,6 +142,23 @@ class ServingThread {
 		this.#serveQueue();
 	}
 
+	#refuseMessage(failure: ParseFailure, length: number): void {
+		if (length < IN_HEADER_SIZE) {
+			this.#report(`a message of ${length} bytes from the kernel`);
+			return;
+		}
+		const opcode = this.#request.uint32(4);
+		if (failure !== 'opcode') this.#report(`malformed ${opcodeName(opcode)} from the kernel: ${failure}`);
+		if (opcode === OPCODE.FORGET || opcode === OPCODE.BATCH_FORGET || opcode === OPCODE.INTERRUPT) return;
+		this.#answer(errnoOf(failure));
+	}
+
+	#interrupt(): void {
+		const low = this.#request.uint32(40) | 0;
+		const high = this.#request.uint32(44) | 0;
+		if (!interrupt(this.#interruptible, low, high, 0)) this.#control.addInterrupt(low, high);
+	}
+
 	#isLocal(): boolean {
 		const {opcode, nodeid, name} = this.#request;
 		if (answersByItself(opcode)) return true;
@@ -160,48 +170,10 @@ class ServingThread {
 		}
 	}
 
-	/** Runs the requests in the queue. This worker does not count as free. */
-	#drain(): void {
-		for (;;) {
-			if (this.#queue.count === 0) return;
-			// Queued requests may take long, one after the other.
-			this.#turn.letGo();
-			const taken = this.#queue.pop(this.#request.memory);
-			if (taken === undefined) return;
-			if (this.#request.parse(taken.length) === undefined) this.#executeRecorded(taken.readAtMs);
-		}
-	}
-
-	/**
-	 * Runs queued requests, unless this is the last free worker. Each worker calls this after it has queued a request and after it has
-	 * become free, so no request stays queued while two workers are free.
-	 */
-	#serveQueue(): void {
-		const {slot} = this.#context;
-		while (this.#queue.count > 0 && this.#control.leaveFree(slot)) {
-			this.#drain();
-			this.#waitForLocks();
-			this.#control.enterFree(slot);
-		}
-	}
-
-	/** Tries the locks for which clients wait, unless another worker does. This worker does not count as free. */
-	#waitForLocks(): void {
-		if (this.#waits.parked.count === 0) return;
-		this.#turn.letGo();
-		const {memory} = this.#request;
-		this.#waits.serve(
-			() => this.#waits.parked.pop(memory),
-			({length, readAtMs}: DequeuedRequest) =>
-				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
-		);
-	}
-
-	/** Parks the present request, which waits for a lock. */
-	#park(sinceMs: number): void {
-		const {memory, length, opcode, uniqueLow, uniqueHigh} = this.#request;
-		const {parked} = this.#waits;
-		if (!parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) this.#answer(-ERRNO.ENOLCK);
+	/** Runs and answers a local request. */
+	#execute(): void {
+		this.#deliver(this.#runOperation());
+		this.#ops.replied();
 	}
 
 	/** Waits for room while the queue moves: further requests stay in the kernel. One that has stopped moving refuses them. */
@@ -228,10 +200,41 @@ class ServingThread {
 		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#answer(-ERRNO.ETIMEDOUT);
 	}
 
-	#interrupt(): void {
-		const low = this.#request.uint32(40) | 0;
-		const high = this.#request.uint32(44) | 0;
-		if (!interrupt(this.#interruptible, low, high, 0)) this.#control.addInterrupt(low, high);
+	/**
+	 * Runs queued requests, unless this is the last free worker. Each worker calls this after it has queued a request and after it has
+	 * become free, so no request stays queued while two workers are free.
+	 */
+	#serveQueue(): void {
+		const {slot} = this.#context;
+		while (this.#queue.count > 0 && this.#control.leaveFree(slot)) {
+			this.#drain();
+			this.#waitForLocks();
+			this.#control.enterFree(slot);
+		}
+	}
+
+	/** Runs the requests in the queue. This worker does not count as free. */
+	#drain(): void {
+		for (;;) {
+			if (this.#queue.count === 0) return;
+			// Queued requests may take long, one after the other.
+			this.#turn.letGo();
+			const taken = this.#queue.pop(this.#request.memory);
+			if (taken === undefined) return;
+			if (this.#request.parse(taken.length) === undefined) this.#executeRecorded(taken.readAtMs);
+		}
+	}
+
+	/** Tries the locks for which clients wait, unless another worker does. This worker does not count as free. */
+	#waitForLocks(): void {
+		if (this.#waits.parked.count === 0) return;
+		this.#turn.letGo();
+		const {memory} = this.#request;
+		this.#waits.serve(
+			() => this.#waits.parked.pop(memory),
+			({length, readAtMs}: DequeuedRequest) =>
+				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
+		);
 	}
 
 	/**
@@ -264,12 +267,6 @@ class ServingThread {
 		return true;
 	}
 
-	/** Runs and answers a local request. */
-	#execute(): void {
-		this.#deliver(this.#runOperation());
-		this.#ops.replied();
-	}
-
 	#runOperation(): number {
 		try {
 			return this.#dispatcher.run();
@@ -279,19 +276,17 @@ class ServingThread {
 		}
 	}
 
+	/** Parks the present request, which waits for a lock. */
+	#park(sinceMs: number): void {
+		const {memory, length, opcode, uniqueLow, uniqueHigh} = this.#request;
+		const {parked} = this.#waits;
+		if (!parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) this.#answer(-ERRNO.ENOLCK);
+	}
+
 	#deliver(result: number): void {
 		if (result === NO_REPLY) return;
 		// The kernel has not taken the answer: it no longer waits for it (ENOENT), or has ended the request with EIO (EINVAL).
 		if (this.#answer(result) < 0) this.#undo(result);
-	}
-
-	#undo(result: number): void {
-		if (result === NO_REPLY) return;
-		try {
-			this.#dispatcher.undo(result);
-		} catch (error) {
-			this.#reportThrown(error);
-		}
 	}
 
 	/** @returns the result of write(2) */
@@ -307,30 +302,35 @@ class ServingThread {
 		return written;
 	}
 
-	#refuseMessage(failure: ParseFailure, length: number): void {
-		if (length < IN_HEADER_SIZE) {
-			this.#report(`a message of ${length} bytes from the kernel`);
-			return;
+	#undo(result: number): void {
+		if (result === NO_REPLY) return;
+		try {
+			this.#dispatcher.undo(result);
+		} catch (error) {
+			this.#reportThrown(error);
 		}
-		const opcode = this.#request.uint32(4);
-		if (failure !== 'opcode') this.#report(`malformed ${opcodeName(opcode)} from the kernel: ${failure}`);
-		if (opcode === OPCODE.FORGET || opcode === OPCODE.BATCH_FORGET || opcode === OPCODE.INTERRUPT) return;
-		this.#answer(errnoOf(failure));
 	}
 
 	#reportThrown(error: unknown): void {
 		const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
 		this.#report(`${opcodeName(this.#request.opcode)} threw: ${text}`);
 	}
+
+	/**
+	 * @param error the errno of read(2) on the device
+	 * @returns whether to go on reading
+	 */
+	#mayReadOn(error: number): boolean {
+		// ENOENT: the request was interrupted before it was read.
+		if (error === -ERRNO.EINTR || error === -ERRNO.EAGAIN || error === -ERRNO.ENOENT) return true;
+		if (error === -ERRNO.ENODEV) this.#control.end('unmounted');
+		else if (error === -ERRNO.ECONNABORTED) this.#control.end('aborted');
+		else {
+			this.#report(`can't read requests from /dev/fuse: ${errnoName(error)}`);
+			this.#control.end('failed');
+		}
+		return false;
+	}
 }
 
-/**
- * Serves the session that started this thread; returns when it has ended or this thread is no longer needed.
- * To be called by the module named as `SessionOptions.workerModule`.
- */
-export const serve = (ops: FilesystemOps): void => {
-	const {fuse} = workerData as {readonly fuse: WorkerContext};
-	const report = (problem: string): void =>
-		parentPort?.postMessage({hekafsFuseProblem: problem} satisfies WorkerProblem);
-	new ServingThread(fuse, ops, report).run();
-};
+const errnoOf = (failure: ParseFailure): number => (failure === 'opcode' ? -ERRNO.ENOSYS : -ERRNO.EINVAL);

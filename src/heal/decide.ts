@@ -57,87 +57,6 @@ export interface Decision {
  */
 export const SILENCE_TOLERATED_MS = 12_000;
 
-/** Two sources may report the same reason. */
-const distinct = (reasons: readonly Reason[]): readonly Reason[] => [
-	...new Map(reasons.map(reason => [reason.code + reason.text, reason])).values(),
-];
-
-const closed = (
-	gate: GateState,
-	verdict: Verdict['kind'],
-	reasons: readonly Reason[],
-	judgement?: Verdict,
-): Decision => ({
-	gate,
-	degraded: false,
-	unhealed: false,
-	verdict,
-	health: 'refusing',
-	reasons: distinct(reasons),
-	judgement,
-});
-
-/** `switching` instead of `refusing` while a change under way explains the closed gate: then writers wait for its end. */
-const closedOrSwitching = (
-	facts: Facts,
-	verdict: Verdict['kind'],
-	reasons: readonly Reason[],
-	judgement?: Verdict,
-): Decision =>
-	facts.switching === undefined
-		? closed('refusing', verdict, reasons, judgement)
-		: closed('switching', verdict, [reasonFor.changing(facts.switching), ...reasons], judgement);
-
-const open = (
-	facts: Facts,
-	reasons: readonly Reason[],
-	judgement: Verdict | undefined,
-	unhealed = false,
-): Decision => {
-	const degraded = reasons.length > 0;
-	return {
-		gate: facts.switching === undefined ? 'open' : 'switching',
-		degraded,
-		unhealed,
-		verdict: 'agreed',
-		health: facts.switching !== undefined ? 'refusing' : degraded ? 'degraded' : 'healthy',
-		reasons: facts.switching === undefined ? reasons : [reasonFor.changing(facts.switching), ...reasons],
-		judgement,
-	};
-};
-
-const healReasons = (heals: Heals | undefined): readonly Reason[] => {
-	if (heals === undefined) return [reasonFor.healsUnknown()];
-	const reasons: Reason[] = [];
-	if (heals.splitBrain > 0) reasons.push(reasonFor.splitBrain(heals.splitBrain));
-	if (heals.pending > 0) reasons.push(reasonFor.healsPending(heals.pending));
-	// The count began before all servers were up, so it says nothing about the last one.
-	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
-};
-
-/** The reasons that servers report for their bricks being down. They help more than "start hekafsd there". */
-const explained = ({bricksDown}: Facts, set: ServerSet, up: ReadonlySet<NodeUuid>): readonly Reason[] =>
-	set.servers
-		.filter(({uuid}) => !up.has(uuid) && bricksDown.has(uuid))
-		.map(server => reasonFor.serverDown(server, bricksDown.get(server.uuid)));
-
-const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision => {
-	const {mounted, up} = look.view;
-	const judgement = judge(look.view);
-	if (judgement.kind !== 'agreed') {
-		const reasons = [...judgement.reasons, ...explained(facts, mounted, up), ...facts.problems];
-		return closedOrSwitching(facts, judgement.kind, reasons, judgement);
-	}
-	const down = mounted.servers
-		.filter(server => !up.has(server.uuid))
-		.map(server => reasonFor.serverDown(server, facts.bricksDown.get(server.uuid)));
-	// The repair reports split brain itself, with the number of files.
-	const named = facts.problems.some(({code}) => code === 'split-brain');
-	const heals = healReasons(facts.heals).filter(({code}) => !(named && code === 'split-brain'));
-	const reasons = [...down, ...(down.length > 0 ? [] : heals), ...facts.problems];
-	return open(facts, reasons, judgement, down.length > 0 || healReasons(facts.heals).length > 0);
-};
-
 /** Total: every combination of facts has an answer, and every doubt closes the gate (P3). */
 export const decide = (facts: Facts): Decision => {
 	if (facts.stopping) return closed('refusing', 'unknown', [reasonFor.stopping()]);
@@ -175,3 +94,84 @@ export const decide = (facts: Facts): Decision => {
 		}
 	}
 };
+
+const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision => {
+	const {mounted, up} = look.view;
+	const judgement = judge(look.view);
+	if (judgement.kind !== 'agreed') {
+		const reasons = [...judgement.reasons, ...explained(facts, mounted, up), ...facts.problems];
+		return closedOrSwitching(facts, judgement.kind, reasons, judgement);
+	}
+	const down = mounted.servers
+		.filter(server => !up.has(server.uuid))
+		.map(server => reasonFor.serverDown(server, facts.bricksDown.get(server.uuid)));
+	// The repair reports split brain itself, with the number of files.
+	const named = facts.problems.some(({code}) => code === 'split-brain');
+	const heals = healReasons(facts.heals).filter(({code}) => !(named && code === 'split-brain'));
+	const reasons = [...down, ...(down.length > 0 ? [] : heals), ...facts.problems];
+	return open(facts, reasons, judgement, down.length > 0 || healReasons(facts.heals).length > 0);
+};
+
+/** `switching` instead of `refusing` while a change under way explains the closed gate: then writers wait for its end. */
+const closedOrSwitching = (
+	facts: Facts,
+	verdict: Verdict['kind'],
+	reasons: readonly Reason[],
+	judgement?: Verdict,
+): Decision =>
+	facts.switching === undefined
+		? closed('refusing', verdict, reasons, judgement)
+		: closed('switching', verdict, [reasonFor.changing(facts.switching), ...reasons], judgement);
+
+const closed = (
+	gate: GateState,
+	verdict: Verdict['kind'],
+	reasons: readonly Reason[],
+	judgement?: Verdict,
+): Decision => ({
+	gate,
+	degraded: false,
+	unhealed: false,
+	verdict,
+	health: 'refusing',
+	reasons: distinct(reasons),
+	judgement,
+});
+
+/** Two sources may report the same reason. */
+const distinct = (reasons: readonly Reason[]): readonly Reason[] => [
+	...new Map(reasons.map(reason => [reason.code + reason.text, reason])).values(),
+];
+
+const healReasons = (heals: Heals | undefined): readonly Reason[] => {
+	if (heals === undefined) return [reasonFor.healsUnknown()];
+	const reasons: Reason[] = [];
+	if (heals.splitBrain > 0) reasons.push(reasonFor.splitBrain(heals.splitBrain));
+	if (heals.pending > 0) reasons.push(reasonFor.healsPending(heals.pending));
+	// The count began before all servers were up, so it says nothing about the last one.
+	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
+};
+
+const open = (
+	facts: Facts,
+	reasons: readonly Reason[],
+	judgement: Verdict | undefined,
+	unhealed = false,
+): Decision => {
+	const degraded = reasons.length > 0;
+	return {
+		gate: facts.switching === undefined ? 'open' : 'switching',
+		degraded,
+		unhealed,
+		verdict: 'agreed',
+		health: facts.switching !== undefined ? 'refusing' : degraded ? 'degraded' : 'healthy',
+		reasons: facts.switching === undefined ? reasons : [reasonFor.changing(facts.switching), ...reasons],
+		judgement,
+	};
+};
+
+/** The reasons that servers report for their bricks being down. They help more than "start hekafsd there". */
+const explained = ({bricksDown}: Facts, set: ServerSet, up: ReadonlySet<NodeUuid>): readonly Reason[] =>
+	set.servers
+		.filter(({uuid}) => !up.has(uuid) && bricksDown.has(uuid))
+		.map(server => reasonFor.serverDown(server, bricksDown.get(server.uuid)));

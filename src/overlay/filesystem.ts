@@ -163,7 +163,7 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 	const {inodes, handles, directories} = tables;
 
 	/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage. */
-	const isLocal = (opcode: number, nodeid: number, name: Name | undefined): boolean => {
+	const isInMemory = (opcode: number, nodeid: number, name: Name | undefined): boolean => {
 		if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
 		if (nodeid === ROOT_NODE) {
 			if (opcode === OPCODE.GETATTR) return true;
@@ -192,7 +192,7 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 		...lockOperations(ctx),
 		isLocal(opcode, nodeid, _fh, name) {
 			freshness.begin();
-			guard.memoryOnly = isLocal(opcode, nodeid, name);
+			guard.memoryOnly = isInMemory(opcode, nodeid, name);
 			return guard.memoryOnly;
 		},
 		replied: () => freshness.replied(),

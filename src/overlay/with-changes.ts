@@ -13,14 +13,6 @@ import {RENAME} from '../posix/names.ts';
 import {type Freshness} from './caches/freshness.ts';
 import {type Recorder} from './recorder.ts';
 
-const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
-
-/**
- * The kernel looks a name up before it makes, removes or renames it. When the servers then give one of these errors, another node has changed
- * something since, and this node's caches are wrong. (ADR-0071)
- */
-const CONTRADICTIONS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
-
 export interface Listeners {
 	readonly freshness: Pick<Freshness, 'invalidateAfterLock' | 'nameMade'>;
 	/** Called for each name that only one of several clients can make, after `invalidateAfterLock`. */
@@ -37,134 +29,11 @@ export interface Listeners {
 	readonly hasRested: (nodeid: number) => boolean;
 }
 
-const isDone = (result: unknown): boolean => typeof result !== 'number' || result >= 0;
-/** A negative errno; 0 for a success. */
-const errnoOf = (result: unknown): number => (typeof result === 'number' && result < 0 ? result : 0);
-
-/** The journal's word for a SETATTR that sets several attributes: that of the first one here. */
-const settingOf = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => {
-	if (size !== undefined) return 'truncate';
-	if (uid !== undefined || gid !== undefined) return 'chown';
-	if (mode !== undefined) return 'chmod';
-	// chown(-1, -1) sets nothing.
-	return atime === undefined && mtime === undefined ? 'chown' : 'utimes';
+/** The operations, each of which tells the listeners what it has changed. A file without a name (O_TMPFILE) counts when it gets one. */
+export const withChanges = (ops: FilesystemOps, listeners: Listeners): FilesystemOps => {
+	const changes = new ChangeNotifier(listeners);
+	return {...ops, ...names(ops, changes), ...contents(ops, changes), ...attributes(ops, changes)};
 };
-
-/** Tells the listeners of each change that the operations below make. */
-class ChangeNotifier {
-	readonly #l: Listeners;
-
-	constructor(listeners: Listeners) {
-		this.#l = listeners;
-	}
-
-	/** The client will look again, and must see what the servers have just said. */
-	answered<T>(result: T): T {
-		if (CONTRADICTIONS.has(result)) this.#l.freshness.invalidateAfterLock();
-		return result;
-	}
-
-	/** The client has a lock, or has done what scripts use as one: the previous holder may have changed any file. */
-	locked<T>(result: T): T {
-		if (isDone(result)) this.#l.freshness.invalidateAfterLock();
-		return this.answered(result);
-	}
-
-	pathAt(nodeid: number, name: Buffer): Buffer | null {
-		return this.#l.recorder.pathOf({nodeid, name});
-	}
-
-	pathOf(nodeid: number): Buffer | null {
-		return this.#l.recorder.pathOf({nodeid});
-	}
-
-	record(...record: Parameters<Recorder['record']>): void {
-		this.#l.recorder.record(...record);
-	}
-
-	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
-	copyName(result: unknown, path: Buffer | null, isRenamed = false): void {
-		if (isDone(result)) this.#l.copy.noteName(path, isRenamed);
-	}
-
-	copyFile(result: unknown, nodeid: number): void {
-		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), this.pathOf(nodeid));
-	}
-
-	/** This node knows one name of a file. If that is removed, the copy must find the others by the file's number. */
-	copyLinked(result: unknown, nodeid: number): void {
-		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), null);
-	}
-
-	/** @param isExclusive only one of several clients can make the name */
-	made<T>(
-		caller: Caller,
-		operation: Operation,
-		[parent, name]: readonly [number, Buffer],
-		isExclusive: boolean,
-		make: () => T,
-	): T {
-		const path = this.pathAt(parent, name);
-		const result = make();
-		if (isExclusive) {
-			this.locked(result);
-			if (isDone(result)) this.#l.nameTaken(parent, name);
-		} else {
-			this.#l.freshness.nameMade();
-			this.answered(result);
-		}
-		this.record(caller, operation, errnoOf(result), {path});
-		this.copyName(result, path);
-		return result;
-	}
-
-	/**
-	 * The journal keeps the attributes of a removed file, since nobody can ask for them later: if GlusterFS brings the file back, it is
-	 * recognised by its inode number, and a directory gets its mode again.
-	 */
-	removed(
-		caller: Caller,
-		operation: 'unlink' | 'rmdir',
-		parent: number,
-		name: Buffer,
-		remove: () => number,
-	): number {
-		const path = this.pathAt(parent, name);
-		const result = this.answered(remove());
-		this.record(caller, operation, result, {path, before: this.#l.stateRemoved()});
-		this.copyName(result, path);
-		this.gone(result, {path, to: null});
-		return result;
-	}
-
-	/** To be called after a name was removed. Returned names of lock files are left alone (src/journal/names.ts). */
-	gone(result: number, paths: {readonly path: Buffer | null; readonly to: Buffer | null}): void {
-		if (result >= 0 && this.#l.isUnhealed() && !isOfLocks(paths)) this.#l.recorder.bringToServers();
-	}
-
-	/** Successful writes are counted and recorded when the file is closed, failed ones at once. */
-	wrote(caller: Caller, nodeid: number, fh: number, result: number): number {
-		if (result >= 0) this.#l.recorder.wrote(caller, nodeid, fh, result);
-		else this.record(caller, 'write', result, {path: this.pathOf(nodeid)});
-		this.copyFile(result, nodeid);
-		return result;
-	}
-
-	closed(nodeid: number, fh: number): void {
-		this.#l.recorder.closed(nodeid, fh);
-	}
-
-	attributes<T>(caller: Caller, operation: Operation, nodeid: number, result: T): T {
-		this.record(caller, operation, errnoOf(result), {path: this.pathOf(nodeid)});
-		this.copyFile(result, nodeid);
-		return result;
-	}
-
-	/** The copy must have what this client is about to read: with another node's change of a moment ago it may not have caught up. (P5) */
-	opened(result: unknown, nodeid: number, isTruncated: boolean): void {
-		if (isTruncated || !this.#l.hasRested(nodeid)) this.copyFile(result, nodeid);
-	}
-}
 
 const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	lookup: (...request) => changes.answered(ops.lookup(...request)),
@@ -204,6 +73,8 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		return result;
 	},
 });
+
+const {EEXIST, EISDIR, ENOENT, ENOTDIR, EOPNOTSUPP, ESTALE} = ERRNO;
 
 const contents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemOps> => ({
 	open(caller, nodeid, flags, killSuidgid) {
@@ -246,8 +117,138 @@ const attributes = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
 		changes.attributes(caller, 'removexattr', nodeid, ops.removexattr(caller, nodeid, name)),
 });
 
-/** The operations, each of which tells the listeners what it has changed. A file without a name (O_TMPFILE) counts when it gets one. */
-export const withChanges = (ops: FilesystemOps, listeners: Listeners): FilesystemOps => {
-	const changes = new ChangeNotifier(listeners);
-	return {...ops, ...names(ops, changes), ...contents(ops, changes), ...attributes(ops, changes)};
+/**
+ * The kernel looks a name up before it makes, removes or renames it. When the servers then give one of these errors, another node has changed
+ * something since, and this node's caches are wrong. (ADR-0071)
+ */
+const CONTRADICTIONS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
+
+/** Tells the listeners of each change that the operations below make. */
+class ChangeNotifier {
+	readonly #l: Listeners;
+
+	constructor(listeners: Listeners) {
+		this.#l = listeners;
+	}
+
+	/** This node knows one name of a file. If that is removed, the copy must find the others by the file's number. */
+	copyLinked(result: unknown, nodeid: number): void {
+		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), null);
+	}
+
+	/** @param isExclusive only one of several clients can make the name */
+	made<T>(
+		caller: Caller,
+		operation: Operation,
+		[parent, name]: readonly [number, Buffer],
+		isExclusive: boolean,
+		make: () => T,
+	): T {
+		const path = this.pathAt(parent, name);
+		const result = make();
+		if (isExclusive) {
+			this.locked(result);
+			if (isDone(result)) this.#l.nameTaken(parent, name);
+		} else {
+			this.#l.freshness.nameMade();
+			this.answered(result);
+		}
+		this.record(caller, operation, errnoOf(result), {path});
+		this.copyName(result, path);
+		return result;
+	}
+
+	/** The client has a lock, or has done what scripts use as one: the previous holder may have changed any file. */
+	locked<T>(result: T): T {
+		if (isDone(result)) this.#l.freshness.invalidateAfterLock();
+		return this.answered(result);
+	}
+
+	/**
+	 * The journal keeps the attributes of a removed file, since nobody can ask for them later: if GlusterFS brings the file back, it is
+	 * recognised by its inode number, and a directory gets its mode again.
+	 */
+	removed(
+		caller: Caller,
+		operation: 'unlink' | 'rmdir',
+		parent: number,
+		name: Buffer,
+		remove: () => number,
+	): number {
+		const path = this.pathAt(parent, name);
+		const result = this.answered(remove());
+		this.record(caller, operation, result, {path, before: this.#l.stateRemoved()});
+		this.copyName(result, path);
+		this.gone(result, {path, to: null});
+		return result;
+	}
+
+	pathAt(nodeid: number, name: Buffer): Buffer | null {
+		return this.#l.recorder.pathOf({nodeid, name});
+	}
+
+	/** The client will look again, and must see what the servers have just said. */
+	answered<T>(result: T): T {
+		if (CONTRADICTIONS.has(result)) this.#l.freshness.invalidateAfterLock();
+		return result;
+	}
+
+	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
+	copyName(result: unknown, path: Buffer | null, isRenamed = false): void {
+		if (isDone(result)) this.#l.copy.noteName(path, isRenamed);
+	}
+
+	/** To be called after a name was removed. Returned names of lock files are left alone (src/journal/names.ts). */
+	gone(result: number, paths: {readonly path: Buffer | null; readonly to: Buffer | null}): void {
+		if (result >= 0 && this.#l.isUnhealed() && !isOfLocks(paths)) this.#l.recorder.bringToServers();
+	}
+
+	/** Successful writes are counted and recorded when the file is closed, failed ones at once. */
+	wrote(caller: Caller, nodeid: number, fh: number, result: number): number {
+		if (result >= 0) this.#l.recorder.wrote(caller, nodeid, fh, result);
+		else this.record(caller, 'write', result, {path: this.pathOf(nodeid)});
+		this.copyFile(result, nodeid);
+		return result;
+	}
+
+	closed(nodeid: number, fh: number): void {
+		this.#l.recorder.closed(nodeid, fh);
+	}
+
+	attributes<T>(caller: Caller, operation: Operation, nodeid: number, result: T): T {
+		this.record(caller, operation, errnoOf(result), {path: this.pathOf(nodeid)});
+		this.copyFile(result, nodeid);
+		return result;
+	}
+
+	record(...record: Parameters<Recorder['record']>): void {
+		this.#l.recorder.record(...record);
+	}
+
+	/** The copy must have what this client is about to read: with another node's change of a moment ago it may not have caught up. (P5) */
+	opened(result: unknown, nodeid: number, isTruncated: boolean): void {
+		if (isTruncated || !this.#l.hasRested(nodeid)) this.copyFile(result, nodeid);
+	}
+
+	copyFile(result: unknown, nodeid: number): void {
+		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), this.pathOf(nodeid));
+	}
+
+	pathOf(nodeid: number): Buffer | null {
+		return this.#l.recorder.pathOf({nodeid});
+	}
+}
+
+const isDone = (result: unknown): boolean => typeof result !== 'number' || result >= 0;
+
+/** A negative errno; 0 for a success. */
+const errnoOf = (result: unknown): number => (typeof result === 'number' && result < 0 ? result : 0);
+
+/** The journal's word for a SETATTR that sets several attributes: that of the first one here. */
+const settingOf = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => {
+	if (size !== undefined) return 'truncate';
+	if (uid !== undefined || gid !== undefined) return 'chown';
+	if (mode !== undefined) return 'chmod';
+	// chown(-1, -1) sets nothing.
+	return atime === undefined && mtime === undefined ? 'chown' : 'utimes';
 };

@@ -31,36 +31,53 @@ export interface RetireGoal {
 	readonly force: boolean;
 }
 
-const notServing = (o: ClusterObservation, set: ServerSet, subject: NodeUuid): Refusal | undefined =>
-	hasServer(set, subject)
-		? undefined
-		: refuse(
-				`${nodeName(o, subject)} is not a config server`,
-				`The config servers of epoch ${set.epoch} are: ${serverNames(set)}`,
-			);
-
-const lastServer = (set: ServerSet): Refusal | undefined =>
-	set.servers.length > 1
-		? undefined
-		: refuse(
-				'the last config server can not be retired: the configuration would be gone',
-				'Make another node a config server first: run `hfs_config serve` there.',
-			);
-
 /**
- * Refuses while another node has a connection to the brick of `subject`. That server is only cut off from this node then, and what is written
- * there would be lost: no quorum decides. Nodes notice a lost server within seconds, hence HEKAFS_BUSY.
+ * Refused for the last server, for a node that is no server, for a remote node that is alive, and while the other servers are not all up.
+ * If the dead server is the first of two, `force` is needed.
  */
-const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
-	const witness = [...o.answers.values()].find(
-		answer => answer.kind === 'report' && answer.report.servers.some(s => s.uuid === subject && s.up),
-	);
-	if (witness?.kind !== 'report') return undefined;
-	return refuse(
-		`${nodeName(o, subject)} is not down: ${nodeName(o, witness.report.node.uuid)} has a connection to its brick`,
-		'Mend the network between it and this node; it leaves the set with `hfs_config retire`, run there. Or stop its hekafsd first: the other nodes notice it within seconds.',
-		'HEKAFS_BUSY',
-	);
+export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResult => {
+	const {subject} = request;
+	const halved = subject === o.self.uuid ? undefined : halvedSet(o, subject);
+	if (halved !== undefined)
+		return (
+			alive(o, subject) ??
+			seenByOthers(o, subject) ??
+			newerKnown(o, halved) ??
+			unheard(o, subject) ??
+			planWithoutQuorum(o, halved, request)
+		);
+	const from = agreedSet(o);
+	if ('kind' in from) return from;
+	const dead = !o.up.has(subject);
+	const refusal =
+		notServing(o, from, subject) ??
+		lastServer(from) ??
+		alive(o, subject) ??
+		oneFilesystem(o, from) ??
+		allServing(
+			o,
+			from.servers.filter(s => s.uuid !== subject),
+		) ??
+		nothingToHeal(o, {pendingAllowed: dead});
+	if (refusal !== undefined) return refusal;
+	// The operator's word counts only where the cluster can't know better.
+	const change = changeOf(o, from, {subject, force: false});
+	const {to} = change;
+	return {
+		kind: 'plan',
+		from,
+		to,
+		change,
+		steps: stepsOf(o, change, dead),
+		warnings: sizeWarnings(to),
+	};
+};
+
+/** The set that this node knew last, if it has two servers and has lost its quorum with `subject`. */
+const halvedSet = (o: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
+	const set = o.state?.set;
+	const unsure = o.verdict === undefined || o.verdict.kind === 'unknown';
+	return unsure && set?.servers.length === 2 && set.servers[0]!.uuid === subject ? set : undefined;
 };
 
 /** A remote node that shows any sign of life has to leave by itself, since it may be writing. */
@@ -81,21 +98,21 @@ const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined =>
 	);
 };
 
-const changeOf = (o: ClusterObservation, from: ServerSet, {subject, force}: RetireGoal): SetChange => ({
-	format: 1,
-	kind: 'retire',
-	from,
-	to: makeServerSet(
-		from.filesystemId,
-		force ? epochOnWord(from.epoch) : nextEpoch(from.epoch),
-		from.servers.filter(s => s.uuid !== subject),
-		nextAttempt(o),
-	),
-	subject,
-	by: o.self.uuid,
-	startedAt: o.now,
-	forced: force,
-});
+/**
+ * Refuses while another node has a connection to the brick of `subject`. That server is only cut off from this node then, and what is written
+ * there would be lost: no quorum decides. Nodes notice a lost server within seconds, hence HEKAFS_BUSY.
+ */
+const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
+	const witness = [...o.answers.values()].find(
+		answer => answer.kind === 'report' && answer.report.servers.some(s => s.uuid === subject && s.up),
+	);
+	if (witness?.kind !== 'report') return undefined;
+	return refuse(
+		`${nodeName(o, subject)} is not down: ${nodeName(o, witness.report.node.uuid)} has a connection to its brick`,
+		'Mend the network between it and this node; it leaves the set with `hfs_config retire`, run there. Or stop its hekafsd first: the other nodes notice it within seconds.',
+		'HEKAFS_BUSY',
+	);
+};
 
 /**
  * Refuses while another node reports a newer epoch. This node's brick may lack changes then, so a server of that epoch has to come back
@@ -184,6 +201,38 @@ const planWithoutQuorum = (
 	};
 };
 
+const notServing = (o: ClusterObservation, set: ServerSet, subject: NodeUuid): Refusal | undefined =>
+	hasServer(set, subject)
+		? undefined
+		: refuse(
+				`${nodeName(o, subject)} is not a config server`,
+				`The config servers of epoch ${set.epoch} are: ${serverNames(set)}`,
+			);
+
+const lastServer = (set: ServerSet): Refusal | undefined =>
+	set.servers.length > 1
+		? undefined
+		: refuse(
+				'the last config server can not be retired: the configuration would be gone',
+				'Make another node a config server first: run `hfs_config serve` there.',
+			);
+
+const changeOf = (o: ClusterObservation, from: ServerSet, {subject, force}: RetireGoal): SetChange => ({
+	format: 1,
+	kind: 'retire',
+	from,
+	to: makeServerSet(
+		from.filesystemId,
+		force ? epochOnWord(from.epoch) : nextEpoch(from.epoch),
+		from.servers.filter(s => s.uuid !== subject),
+		nextAttempt(o),
+	),
+	subject,
+	by: o.self.uuid,
+	startedAt: o.now,
+	forced: force,
+});
+
 const stepsOf = (o: ClusterObservation, change: SetChange, dead: boolean): readonly Step[] => {
 	const {self, now, state} = o;
 	const {from, subject} = change;
@@ -209,53 +258,4 @@ const stepsOf = (o: ClusterObservation, change: SetChange, dead: boolean): reado
 			brick: state?.brick?.directory,
 		}),
 	];
-};
-
-/** The set that this node knew last, if it has two servers and has lost its quorum with `subject`. */
-const halvedSet = (o: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
-	const set = o.state?.set;
-	const unsure = o.verdict === undefined || o.verdict.kind === 'unknown';
-	return unsure && set?.servers.length === 2 && set.servers[0]!.uuid === subject ? set : undefined;
-};
-
-/**
- * Refused for the last server, for a node that is no server, for a remote node that is alive, and while the other servers are not all up.
- * If the dead server is the first of two, `force` is needed.
- */
-export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResult => {
-	const {subject} = request;
-	const halved = subject === o.self.uuid ? undefined : halvedSet(o, subject);
-	if (halved !== undefined)
-		return (
-			alive(o, subject) ??
-			seenByOthers(o, subject) ??
-			newerKnown(o, halved) ??
-			unheard(o, subject) ??
-			planWithoutQuorum(o, halved, request)
-		);
-	const from = agreedSet(o);
-	if ('kind' in from) return from;
-	const dead = !o.up.has(subject);
-	const refusal =
-		notServing(o, from, subject) ??
-		lastServer(from) ??
-		alive(o, subject) ??
-		oneFilesystem(o, from) ??
-		allServing(
-			o,
-			from.servers.filter(s => s.uuid !== subject),
-		) ??
-		nothingToHeal(o, {pendingAllowed: dead});
-	if (refusal !== undefined) return refusal;
-	// The operator's word counts only where the cluster can't know better.
-	const change = changeOf(o, from, {subject, force: false});
-	const {to} = change;
-	return {
-		kind: 'plan',
-		from,
-		to,
-		change,
-		steps: stepsOf(o, change, dead),
-		warnings: sizeWarnings(to),
-	};
 };

@@ -29,114 +29,11 @@ interface FoundRequest {
 	readonly found: boolean;
 }
 
-const ALONE =
-	'This node is alone in its cluster, so it founds a filesystem of its own. If it is to join a cluster, have it probed there before you use this one: a filesystem that nobody has used gives way.';
-
-const existing = (o: ClusterObservation): Refusal | undefined => {
-	const {state, self} = o;
-	if (o.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
-		return state !== undefined && hasServer(state.set, self.uuid)
-			? refuse('this node is a config server already', 'Look with: hfs_config status')
-			: refuse(
-					`this node belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'} already`,
-					'`hfs_config serve` makes it a server of that one, as soon as that is mounted: hfs_config status',
-				);
-	for (const [uuid, answer] of o.answers) {
-		const id = answer.kind === 'report' ? answer.report.filesystemId : null;
-		if (id !== null && id !== state?.filesystemId)
-			return refuse(
-				`there is a config filesystem already: node ${nodeName(o, uuid)} belongs to ${id}`,
-				'Wait until this node has mounted it (hfs_config status); then `hfs_config serve` joins it.',
-				'HEKAFS_BUSY',
-			);
-	}
-	return undefined;
-};
-
-/** A node that can't be asked may belong to a filesystem; then the one founded here would be the second. */
-const unasked = (o: ClusterObservation): Refusal | undefined => {
-	const remedy =
-		'Start what is missing; or, if you know that there is no config filesystem yet: hfs_config serve --found';
-	if (o.members === null)
-		return refuse(
-			'the members of the cluster are not known, and one of them may have a config filesystem',
-			`gluster peer status has to work. ${remedy}`,
-		);
-	const silent = silentMembers(o);
-	if (silent.length === 0) return undefined;
-	return refuse(
-		`nobody who answers has a config filesystem, but these members can't be asked: ${silent.join(', ')}`,
-		remedy,
-	);
-};
-
-/** Refused when there is a filesystem, or may be one. A founding that was cut off begins again with the same id. */
-export const planFound = (o: ClusterObservation, {newFilesystemId, found}: FoundRequest): PlanResult => {
-	const refusal = existing(o) ?? (found ? undefined : unasked(o));
-	if (refusal !== undefined) return refusal;
-	const {self, now} = o;
-	const filesystemId = o.state?.filesystemId ?? newFilesystemId;
-	const to = makeServerSet(filesystemId, FIRST_EPOCH, [self]);
-	return {
-		kind: 'plan',
-		from: undefined,
-		to,
-		change: undefined,
-		steps: [
-			{kind: 'prepareBrick'},
-			{kind: 'startBricks', servers: [], fresh: true},
-			{kind: 'mountMaintenance', need: 'all'},
-			{kind: 'writeSecret'},
-			{kind: 'writeRecord', record: {format: 1, set: to, changedBy: self.uuid, changedAt: now}},
-			{kind: 'writeMarker', marker: {format: 1, filesystemId, ...self, since: to.epoch}},
-			{kind: 'adopt', members: []},
-		],
-		warnings: [...(o.members?.length === 0 ? [ALONE] : []), ...sizeWarnings(to)],
-	};
-};
-
-/** The servers must know this node: otherwise the other nodes would not find it, and the servers' bricks would refuse it. */
-const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
-	const known = from.servers.some(server => {
-		const answer = o.answers.get(server.uuid);
-		return answer?.kind === 'report' && answer.report.members.some(m => m.uuid === o.self.uuid);
-	});
-	return known
-		? undefined
-		: refuse(
-				`none of the config servers (${serverNames(from)}) knows this node ${o.self.uuid} as a member`,
-				`Run on one of them: gluster peer probe ${o.self.address}`,
-				// They hear of a new member some seconds after the probe.
-				'HEKAFS_BUSY',
-			);
-};
-
-const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
-	if (hasServer(from, o.self.uuid))
-		return refuse('this node is a config server already', 'Look with: hfs_config status');
-	if (from.servers.length >= MAX_SERVERS)
-		return refuse(
-			`there are ${from.servers.length} config servers already`,
-			'Retire one first; three are recommended.',
-		);
-	if (o.members === null)
-		return refuse(
-			'the members of the cluster are not known, so they could not be told of the change',
-			'Start glusterd, and look at: gluster peer status',
-		);
-	if (o.state?.brick != null)
-		return refuse(
-			`the brick of this node's earlier service, ${o.state.brick.directory}, has not been moved aside yet`,
-			'That happens by itself within seconds; then try again.',
-			'HEKAFS_BUSY',
-		);
-	return (
-		oneFilesystem(o, from) ??
-		allServing(o, from.servers) ??
-		knownToServers(o, from) ??
-		nothingToHeal(o, {pendingAllowed: false})
-	);
-};
+/** A node that belongs to a filesystem joins. Only a node that belongs to none may found one, and only when no other node has one. */
+export const planServe = (o: ClusterObservation, request: FoundRequest): PlanResult =>
+	o.verdict?.kind === 'agreed' || (o.state !== undefined && !o.state.founding)
+		? planJoin(o)
+		: planFound(o, request);
 
 /** Refused unless the set is verified, all servers are up and can be reached, nothing is pending, and the servers know this node. */
 export const planJoin = (o: ClusterObservation): PlanResult => {
@@ -190,8 +87,111 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 	};
 };
 
-/** A node that belongs to a filesystem joins. Only a node that belongs to none may found one, and only when no other node has one. */
-export const planServe = (o: ClusterObservation, request: FoundRequest): PlanResult =>
-	o.verdict?.kind === 'agreed' || (o.state !== undefined && !o.state.founding)
-		? planJoin(o)
-		: planFound(o, request);
+const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
+	if (hasServer(from, o.self.uuid))
+		return refuse('this node is a config server already', 'Look with: hfs_config status');
+	if (from.servers.length >= MAX_SERVERS)
+		return refuse(
+			`there are ${from.servers.length} config servers already`,
+			'Retire one first; three are recommended.',
+		);
+	if (o.members === null)
+		return refuse(
+			'the members of the cluster are not known, so they could not be told of the change',
+			'Start glusterd, and look at: gluster peer status',
+		);
+	if (o.state?.brick != null)
+		return refuse(
+			`the brick of this node's earlier service, ${o.state.brick.directory}, has not been moved aside yet`,
+			'That happens by itself within seconds; then try again.',
+			'HEKAFS_BUSY',
+		);
+	return (
+		oneFilesystem(o, from) ??
+		allServing(o, from.servers) ??
+		knownToServers(o, from) ??
+		nothingToHeal(o, {pendingAllowed: false})
+	);
+};
+
+/** The servers must know this node: otherwise the other nodes would not find it, and the servers' bricks would refuse it. */
+const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
+	const known = from.servers.some(server => {
+		const answer = o.answers.get(server.uuid);
+		return answer?.kind === 'report' && answer.report.members.some(m => m.uuid === o.self.uuid);
+	});
+	return known
+		? undefined
+		: refuse(
+				`none of the config servers (${serverNames(from)}) knows this node ${o.self.uuid} as a member`,
+				`Run on one of them: gluster peer probe ${o.self.address}`,
+				// They hear of a new member some seconds after the probe.
+				'HEKAFS_BUSY',
+			);
+};
+
+const ALONE =
+	'This node is alone in its cluster, so it founds a filesystem of its own. If it is to join a cluster, have it probed there before you use this one: a filesystem that nobody has used gives way.';
+
+/** Refused when there is a filesystem, or may be one. A founding that was cut off begins again with the same id. */
+export const planFound = (o: ClusterObservation, {newFilesystemId, found}: FoundRequest): PlanResult => {
+	const refusal = existing(o) ?? (found ? undefined : unasked(o));
+	if (refusal !== undefined) return refusal;
+	const {self, now} = o;
+	const filesystemId = o.state?.filesystemId ?? newFilesystemId;
+	const to = makeServerSet(filesystemId, FIRST_EPOCH, [self]);
+	return {
+		kind: 'plan',
+		from: undefined,
+		to,
+		change: undefined,
+		steps: [
+			{kind: 'prepareBrick'},
+			{kind: 'startBricks', servers: [], fresh: true},
+			{kind: 'mountMaintenance', need: 'all'},
+			{kind: 'writeSecret'},
+			{kind: 'writeRecord', record: {format: 1, set: to, changedBy: self.uuid, changedAt: now}},
+			{kind: 'writeMarker', marker: {format: 1, filesystemId, ...self, since: to.epoch}},
+			{kind: 'adopt', members: []},
+		],
+		warnings: [...(o.members?.length === 0 ? [ALONE] : []), ...sizeWarnings(to)],
+	};
+};
+
+const existing = (o: ClusterObservation): Refusal | undefined => {
+	const {state, self} = o;
+	if (o.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
+		return state !== undefined && hasServer(state.set, self.uuid)
+			? refuse('this node is a config server already', 'Look with: hfs_config status')
+			: refuse(
+					`this node belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'} already`,
+					'`hfs_config serve` makes it a server of that one, as soon as that is mounted: hfs_config status',
+				);
+	for (const [uuid, answer] of o.answers) {
+		const id = answer.kind === 'report' ? answer.report.filesystemId : null;
+		if (id !== null && id !== state?.filesystemId)
+			return refuse(
+				`there is a config filesystem already: node ${nodeName(o, uuid)} belongs to ${id}`,
+				'Wait until this node has mounted it (hfs_config status); then `hfs_config serve` joins it.',
+				'HEKAFS_BUSY',
+			);
+	}
+	return undefined;
+};
+
+/** A node that can't be asked may belong to a filesystem; then the one founded here would be the second. */
+const unasked = (o: ClusterObservation): Refusal | undefined => {
+	const remedy =
+		'Start what is missing; or, if you know that there is no config filesystem yet: hfs_config serve --found';
+	if (o.members === null)
+		return refuse(
+			'the members of the cluster are not known, and one of them may have a config filesystem',
+			`gluster peer status has to work. ${remedy}`,
+		);
+	const silent = silentMembers(o);
+	if (silent.length === 0) return undefined;
+	return refuse(
+		`nobody who answers has a config filesystem, but these members can't be asked: ${silent.join(', ')}`,
+		remedy,
+	);
+};

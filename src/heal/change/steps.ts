@@ -59,44 +59,60 @@ export interface ChangeContext {
 	decided: boolean;
 }
 
+/** Carries out one step. The cases stand in the order of a join, and so do the functions below. */
+export const runStep = async (context: ChangeContext, step: Step): Promise<void> => {
+	switch (step.kind) {
+		case 'lock':
+			return lock(context, step);
+		case 'requireHealthy':
+			return requireHealthy(context, step);
+		case 'writeChange':
+			return writeChange(currentStore(context), step.change);
+		case 'prepareBrick':
+			return prepareBrick(context, step);
+		case 'announce':
+			return announce(context, step);
+		case 'closeGate':
+			return closeGate(context, step);
+		case 'tellMembersSwitching':
+			return tellMembersSwitching(context, step);
+		case 'prepareServers':
+			return prepareServers(context, step);
+		case 'startBricks':
+			return startBricks(context, step);
+		case 'requireHealed':
+			return requireHealed(context, step);
+		case 'markNewBrick':
+			return markNewBrick(context, step);
+		case 'mountMaintenance':
+			return mountMaintenance(context, step);
+		case 'decide':
+			return decide(context, step);
+		case 'writeSecret':
+			return writeSecret(context, step);
+		case 'writeRecord':
+			return writeRecordOnce(context, step);
+		case 'writeMarker':
+			return writeMarker(maintenanceOf(context).store, step.marker);
+		case 'matchMarkers':
+			return matchMarkers(maintenanceOf(context).store, step.set);
+		case 'removeMarker':
+			return removeMarker(maintenanceOf(context).store, step.uuid);
+		case 'removeChange':
+			return removeChange(maintenanceOf(context).store);
+		case 'adopt':
+			return adopt(context, step);
+		case 'setBrickAside':
+			return setBrickAside(context, step);
+		case 'unlock':
+			return unlock(context, step);
+	}
+};
+
 type Executor<K extends Step['kind']> = (
 	context: ChangeContext,
 	step: Extract<Step, {kind: K}>,
 ) => Promise<void>;
-
-const currentStore = (context: ChangeContext): Store => {
-	const store = context.node.current?.store;
-	if (store === undefined) {
-		throw new HekafsError('HEKAFS_REFUSED', 'the config filesystem is not mounted on this node', {
-			remedy: 'Look why with: hfs_config status',
-		});
-	}
-	return store;
-};
-
-const maintenanceOf = (context: ChangeContext): GenerationMount => {
-	if (context.maintenance === undefined)
-		throw new Error('BUG: a step needs the new mount before it was made');
-	return context.maintenance;
-};
-
-const secretOf = (context: ChangeContext): string => {
-	if (context.secret === undefined) {
-		throw new HekafsError(
-			'HEKAFS_UNAUTHENTICATED',
-			"the cluster's secret can't be read from the config filesystem",
-			{
-				remedy: 'Other nodes accept a change only from one that can read it. Look with: hfs_config status',
-			},
-		);
-	}
-	return context.secret;
-};
-
-const changeOf = (context: ChangeContext): SetChange => {
-	if (context.change === undefined) throw new Error('BUG: a founding is no change that servers decide on');
-	return context.change;
-};
 
 const lock: Executor<'lock'> = async context => {
 	const store = currentStore(context);
@@ -109,9 +125,36 @@ const lock: Executor<'lock'> = async context => {
 	context.secret = await readSecret(store);
 };
 
-const unlock: Executor<'unlock'> = async context => {
-	await context.lockedIn?.unlock(MACHINERY.lock);
-	context.lockedIn = undefined;
+/** A change begins only from a healthy state. This is checked again under the lock, since the state may have changed. */
+const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
+	const {node, from} = context;
+	const look = node.look;
+	if (from === undefined || look?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
+		throw new HekafsError('HEKAFS_REFUSED', 'the server set was changed meanwhile', {
+			remedy: 'Look with: hfs_config status',
+		});
+	}
+	const down = from.servers.filter(server => server.uuid !== step.except && !look.view.up.has(server.uuid));
+	if (down.length > 0) {
+		// All were up when the change was planned. The next plan tells a brick that is restarted from a server that is gone.
+		throw new HekafsError('HEKAFS_BUSY', `config server ${down.map(s => s.address).join(', ')} is down`, {
+			remedy: 'Wait until `hfs_config status` says healthy, then try again.',
+		});
+	}
+	const heals = await countHealsUnderLock(context, from, step.except !== undefined);
+	if (heals.splitBrain > 0) {
+		throw new HekafsError('HEKAFS_REFUSED', `${heals.splitBrain} files are in split brain`, {
+			remedy: 'Choose a version of each first; `hfs_config status` says how.',
+		});
+	}
+	if (heals.pending > 0 && step.except === undefined) {
+		throw new HekafsError('HEKAFS_BUSY', `${heals.pending} heals are pending`, {
+			remedy:
+				'Servers heal each other by themselves: wait until `hfs_config status` says healthy, then try again.',
+		});
+	}
+	// An intent that is still there belongs to an attempt that is over: otherwise its servers would refuse to take part.
+	if ((await readChange(currentStore(context))) !== undefined) await removeChange(currentStore(context));
 };
 
 const HEAL_POLL_MS = 1000;
@@ -153,43 +196,11 @@ const countHealsUnderLock = async (
 	}
 };
 
-/** A change begins only from a healthy state. This is checked again under the lock, since the state may have changed. */
-const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
-	const {node, from} = context;
-	const look = node.look;
-	if (from === undefined || look?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
-		throw new HekafsError('HEKAFS_REFUSED', 'the server set was changed meanwhile', {
-			remedy: 'Look with: hfs_config status',
-		});
-	}
-	const down = from.servers.filter(server => server.uuid !== step.except && !look.view.up.has(server.uuid));
-	if (down.length > 0) {
-		// All were up when the change was planned. The next plan tells a brick that is restarted from a server that is gone.
-		throw new HekafsError('HEKAFS_BUSY', `config server ${down.map(s => s.address).join(', ')} is down`, {
-			remedy: 'Wait until `hfs_config status` says healthy, then try again.',
-		});
-	}
-	const heals = await countHealsUnderLock(context, from, step.except !== undefined);
-	if (heals.splitBrain > 0) {
-		throw new HekafsError('HEKAFS_REFUSED', `${heals.splitBrain} files are in split brain`, {
-			remedy: 'Choose a version of each first; `hfs_config status` says how.',
-		});
-	}
-	if (heals.pending > 0 && step.except === undefined) {
-		throw new HekafsError('HEKAFS_BUSY', `${heals.pending} heals are pending`, {
-			remedy:
-				'Servers heal each other by themselves: wait until `hfs_config status` says healthy, then try again.',
-		});
-	}
-	// An intent that is still there belongs to an attempt that is over: otherwise its servers would refuse to take part.
-	if ((await readChange(currentStore(context))) !== undefined) await removeChange(currentStore(context));
-};
-
-/** How long a change waits for nodes that it does not need. One that is well takes 3 s at most to finish its writes. */
-const TOLD_LIMIT_MS = 5000;
-
-const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
-	await Promise.race([Promise.allSettled(requests), sleep(node.ports, TOLD_LIMIT_MS)]);
+const prepareBrick: Executor<'prepareBrick'> = async context => {
+	const {node, to} = context;
+	context.brickDirectory = await node.ports.bricks.prepare(to);
+	// An attempt that failed before may have put one of the same name aside.
+	node.dropped = undefined;
 };
 
 /** With up to this many other nodes, all follow a change at once. With more, idle ones take turns (ADR-0082). */
@@ -214,9 +225,6 @@ const announce: Executor<'announce'> = async (context, step) => {
 	await untilTold(context, [node.ports.overlay.makeReady(), ...step.members.map(tell)]);
 };
 
-const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>
-	members.filter(peer => !deferring.has(peer));
-
 /** How long a change keeps writers of this node waiting; its own steps have shorter limits. */
 const CHANGE_LIMIT_MS = 120_000;
 
@@ -235,11 +243,28 @@ const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, s
 	);
 };
 
-const prepareBrick: Executor<'prepareBrick'> = async context => {
-	const {node, to} = context;
-	context.brickDirectory = await node.ports.bricks.prepare(to);
-	// An attempt that failed before may have put one of the same name aside.
-	node.dropped = undefined;
+/** How long a change waits for nodes that it does not need. One that is well takes 3 s at most to finish its writes. */
+const TOLD_LIMIT_MS = 5000;
+
+const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
+	await Promise.race([Promise.allSettled(requests), sleep(node.ports, TOLD_LIMIT_MS)]);
+};
+
+/** Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum (P1). */
+const prepareServers: Executor<'prepareServers'> = async (context, step) => {
+	const {node} = context;
+	const change = changeOf(context);
+	context.fenced = true;
+	const prepare = async (server: NodeUuid): Promise<void> => {
+		const answer =
+			server === node.self
+				? await prepareHere(node, change)
+				: await node.ports.peers.ask(server, change, {kind: 'prepare'}, secretOf(context));
+		if (answer.kind !== 'yes') throw refusalOf(server, answer);
+	};
+	// Waits for all answers: a server that answers late could otherwise prepare after the change was undone.
+	const results = await Promise.allSettled(step.servers.map(prepare));
+	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
 /** The error for a server that refuses to take part. */
@@ -263,20 +288,18 @@ const refusalOf = (server: NodeUuid, answer: Answer): HekafsError => {
 	}
 };
 
-/** Each server records the change and stops its brick. After the last of them, no client of the old set has a quorum (P1). */
-const prepareServers: Executor<'prepareServers'> = async (context, step) => {
-	const {node} = context;
-	const change = changeOf(context);
-	context.fenced = true;
-	const prepare = async (server: NodeUuid): Promise<void> => {
-		const answer =
-			server === node.self
-				? await prepareHere(node, change)
-				: await node.ports.peers.ask(server, change, {kind: 'prepare'}, secretOf(context));
-		if (answer.kind !== 'yes') throw refusalOf(server, answer);
+/** Starts the bricks under the name of the new set; each hekafsd starts its own. */
+const startBricks: Executor<'startBricks'> = async (context, step) => {
+	const {node, to} = context;
+	const start = async (server: NodeUuid): Promise<void> => {
+		if (server === node.self) await startChanged(node, to);
+		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
 	};
-	// Waits for all answers: a server that answers late could otherwise prepare after the change was undone.
-	const results = await Promise.allSettled(step.servers.map(prepare));
+	// Waits for all answers: a brick must not be started after the change was undone.
+	const results = await Promise.allSettled([
+		...(step.fresh ? [startNewBrick(context)] : []),
+		...step.servers.map(start),
+	]);
 	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
@@ -298,70 +321,9 @@ const startNewBrick = async (context: ChangeContext): Promise<void> => {
 	await startChanged(node, to);
 };
 
-/** Starts the bricks under the name of the new set; each hekafsd starts its own. */
-const startBricks: Executor<'startBricks'> = async (context, step) => {
-	const {node, to} = context;
-	const start = async (server: NodeUuid): Promise<void> => {
-		if (server === node.self) await startChanged(node, to);
-		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
-	};
-	// Waits for all answers: a brick must not be started after the change was undone.
-	const results = await Promise.allSettled([
-		...(step.fresh ? [startNewBrick(context)] : []),
-		...step.servers.map(start),
-	]);
-	for (const result of results) if (result.status === 'rejected') throw result.reason;
-};
-
 /** How long a change waits for heals behind the fence; writers wait with it. */
 const HEALED_LIMIT_MS = 15_000;
 const HEALED_POLL_MS = 200;
-
-/** The number of entries for which these servers blame one of `among`; each looks at its own brick. */
-const blamesAmong = async (
-	context: ChangeContext,
-	servers: readonly NodeUuid[],
-	among = servers,
-): Promise<number> => {
-	const {node} = context;
-	const blames = async (server: NodeUuid): Promise<number> => {
-		if (server !== node.self)
-			return node.ports.peers.blames(server, changeOf(context), among, secretOf(context));
-		const directory = node.state?.brick?.directory;
-		if (directory === undefined) throw new Error('BUG: a server without a brick');
-		return node.ports.bricks.blames(directory, among);
-	};
-	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
-};
-
-const startHealing = async (
-	context: ChangeContext,
-	servers: readonly NodeUuid[],
-	isDead: boolean,
-): Promise<void> => {
-	const {node} = context;
-	await Promise.all(
-		servers.map(async server =>
-			server === node.self
-				? startHealingFenced(node, changeOf(context), isDead)
-				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}, secretOf(context)),
-		),
-	);
-};
-
-/**
- * Self-heal daemons that don't know the joining server would remove the mark of its brick, so they end before it is marked. Other servers
- * are asked to `start` their bricks, which run already: that request also ends the self-heal daemon.
- */
-const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
-	const {node} = context;
-	await Promise.all(
-		servers.map(async server => {
-			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
-			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
-		}),
-	);
-};
 
 /**
  * Heals what was written between the count of the heals and the fence. Such a write may be missing on a server that stays, and would be
@@ -411,6 +373,52 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	}
 };
 
+/** The number of entries for which these servers blame one of `among`; each looks at its own brick. */
+const blamesAmong = async (
+	context: ChangeContext,
+	servers: readonly NodeUuid[],
+	among = servers,
+): Promise<number> => {
+	const {node} = context;
+	const blames = async (server: NodeUuid): Promise<number> => {
+		if (server !== node.self)
+			return node.ports.peers.blames(server, changeOf(context), among, secretOf(context));
+		const directory = node.state?.brick?.directory;
+		if (directory === undefined) throw new Error('BUG: a server without a brick');
+		return node.ports.bricks.blames(directory, among);
+	};
+	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
+};
+
+/**
+ * Self-heal daemons that don't know the joining server would remove the mark of its brick, so they end before it is marked. Other servers
+ * are asked to `start` their bricks, which run already: that request also ends the self-heal daemon.
+ */
+const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
+	const {node} = context;
+	await Promise.all(
+		servers.map(async server => {
+			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
+			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
+		}),
+	);
+};
+
+const startHealing = async (
+	context: ChangeContext,
+	servers: readonly NodeUuid[],
+	isDead: boolean,
+): Promise<void> => {
+	const {node} = context;
+	await Promise.all(
+		servers.map(async server =>
+			server === node.self
+				? startHealingFenced(node, changeOf(context), isDead)
+				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}, secretOf(context)),
+		),
+	);
+};
+
 /** Marks the new brick on the bricks that will fill it. Each server confirms the mark on its own brick. */
 const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
 	const {node, to} = context;
@@ -425,10 +433,6 @@ const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
 /** How long the bricks of a new set may take until the client is connected to all of them. */
 const CONNECT_LIMIT_MS = 15_000;
 const CONNECT_POLL_MS = 50;
-
-/** Whether a mount of the new set is connected to the servers that the step needs. */
-const reaches = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all' | 'quorum'): boolean =>
-	need === 'all' ? set.servers.every(server => up.has(server.uuid)) : hasQuorum(set, up);
 
 const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => {
 	const {node, to} = context;
@@ -451,6 +455,31 @@ const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => 
 		throw new HekafsError('HEKAFS_BUSY', 'another node holds the lock of the config filesystem');
 	}
 	context.lockedIn = mount.store;
+};
+
+/** Whether a mount of the new set is connected to the servers that the step needs. */
+const reaches = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all' | 'quorum'): boolean =>
+	need === 'all' ? set.servers.every(server => up.has(server.uuid)) : hasQuorum(set, up);
+
+/** The ballot of the node that began the change; `prepare` was its promise. */
+const FIRST_BALLOT = 0;
+
+/** Once a quorum has accepted `go`, the new set follows, whatever happens (P1). */
+const decide: Executor<'decide'> = async (context, step) => {
+	const {node} = context;
+	const change = changeOf(context);
+	const question = {kind: 'accept', ballot: FIRST_BALLOT, word: 'go'} as const;
+	const outcome = afterAccepts(change, 'go', await askServers(node, change, question, step.servers));
+	if (outcome.kind !== 'decided' || outcome.word !== 'go')
+		throw new HekafsError('HEKAFS_BUSY', 'too few config servers agreed to the new set', {
+			remedy: 'Look with: hfs_config status',
+		});
+	context.decided = true;
+};
+
+const changeOf = (context: ChangeContext): SetChange => {
+	if (context.change === undefined) throw new Error('BUG: a founding is no change that servers decide on');
+	return context.change;
 };
 
 /** Asks the servers of the old set in parallel. Servers that don't answer are missing in the result. */
@@ -480,22 +509,6 @@ export const askServers = async (
 	return answers;
 };
 
-/** The ballot of the node that began the change; `prepare` was its promise. */
-const FIRST_BALLOT = 0;
-
-/** Once a quorum has accepted `go`, the new set follows, whatever happens (P1). */
-const decide: Executor<'decide'> = async (context, step) => {
-	const {node} = context;
-	const change = changeOf(context);
-	const question = {kind: 'accept', ballot: FIRST_BALLOT, word: 'go'} as const;
-	const outcome = afterAccepts(change, 'go', await askServers(node, change, question, step.servers));
-	if (outcome.kind !== 'decided' || outcome.word !== 'go')
-		throw new HekafsError('HEKAFS_BUSY', 'too few config servers agreed to the new set', {
-			remedy: 'Look with: hfs_config status',
-		});
-	context.decided = true;
-};
-
 const writeSecret: Executor<'writeSecret'> = async context => {
 	const secret = randomBytes(32).toString('hex');
 	await maintenanceOf(context).store.writeExclusive(MACHINERY.secret, `${secret}\n`, 0o600);
@@ -503,7 +516,7 @@ const writeSecret: Executor<'writeSecret'> = async context => {
 };
 
 /** A completion may come late, so the record of a later change is kept. */
-const record: Executor<'writeRecord'> = async (context, step) => {
+const writeRecordOnce: Executor<'writeRecord'> = async (context, step) => {
 	const {store} = maintenanceOf(context);
 	const {record: found} = await readStoredSet(store);
 	if (found.kind === 'record' && found.record.set.epoch > step.record.set.epoch)
@@ -515,11 +528,15 @@ const record: Executor<'writeRecord'> = async (context, step) => {
 	await writeRecord(store, step.record);
 };
 
-const setBrickAside: Executor<'setBrickAside'> = async (context, step) => {
-	const {node, to} = context;
-	const kept = await dropBrick(node, step.directory);
-	remember(node, retiredState(node.state, to, kept ?? step.directory, new Date().toISOString()));
-	context.progress(whereKept(kept));
+const adopt: Executor<'adopt'> = async (context, step) => {
+	const told = tellMembers(context, withoutDeferring(context, step.members));
+	await adoptHere(context).finally(async () => told);
+	if (step.areAll !== true || !(await told)) return;
+	// All other nodes have taken their locks over; those that defer have none. Once this one has, too, nodes may grant new locks. Until then
+	// `keep-locks` stays, and the nodes remove it after a while (src/overlay/locks/new-locks.ts).
+	await requireLocksTaken(context.node)
+		.then(async () => currentStore(context).remove(MACHINERY.keepLocks))
+		.catch(() => undefined);
 };
 
 /**
@@ -540,6 +557,22 @@ const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[])
 	return late.length === 0;
 };
 
+const secretOf = (context: ChangeContext): string => {
+	if (context.secret === undefined) {
+		throw new HekafsError(
+			'HEKAFS_UNAUTHENTICATED',
+			"the cluster's secret can't be read from the config filesystem",
+			{
+				remedy: 'Other nodes accept a change only from one that can read it. Look with: hfs_config status',
+			},
+		);
+	}
+	return context.secret;
+};
+
+const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>
+	members.filter(peer => !deferring.has(peer));
+
 const adoptHere = async (context: ChangeContext): Promise<void> => {
 	const {node, to} = context;
 	const mount = maintenanceOf(context);
@@ -555,45 +588,30 @@ const adoptHere = async (context: ChangeContext): Promise<void> => {
 	await serveAdopted(node, to);
 };
 
-const adopt: Executor<'adopt'> = async (context, step) => {
-	const told = tellMembers(context, withoutDeferring(context, step.members));
-	await adoptHere(context).finally(async () => told);
-	if (step.areAll !== true || !(await told)) return;
-	// All other nodes have taken their locks over; those that defer have none. Once this one has, too, nodes may grant new locks. Until then
-	// `keep-locks` stays, and the nodes remove it after a while (src/overlay/locks/new-locks.ts).
-	await requireLocksTaken(context.node)
-		.then(async () => currentStore(context).remove(MACHINERY.keepLocks))
-		.catch(() => undefined);
+const maintenanceOf = (context: ChangeContext): GenerationMount => {
+	if (context.maintenance === undefined)
+		throw new Error('BUG: a step needs the new mount before it was made');
+	return context.maintenance;
 };
 
-/** One executor for each kind of step: a new kind without one does not compile. */
-const EXECUTORS: {readonly [K in Step['kind']]: Executor<K>} = {
-	lock,
-	unlock,
-	requireHealthy,
-	writeChange: async (context, step) => writeChange(currentStore(context), step.change),
-	announce,
-	closeGate,
-	tellMembersSwitching,
-	prepareBrick,
-	prepareServers,
-	startBricks,
-	requireHealed,
-	markNewBrick,
-	mountMaintenance,
-	decide,
-	writeSecret,
-	writeRecord: record,
-	writeMarker: async (context, step) => writeMarker(maintenanceOf(context).store, step.marker),
-	matchMarkers: async (context, step) => matchMarkers(maintenanceOf(context).store, step.set),
-	removeMarker: async (context, step) => removeMarker(maintenanceOf(context).store, step.uuid),
-	removeChange: async context => removeChange(maintenanceOf(context).store),
-	adopt,
-	setBrickAside,
+const currentStore = (context: ChangeContext): Store => {
+	const store = context.node.current?.store;
+	if (store === undefined) {
+		throw new HekafsError('HEKAFS_REFUSED', 'the config filesystem is not mounted on this node', {
+			remedy: 'Look why with: hfs_config status',
+		});
+	}
+	return store;
 };
 
-/** The executor that fits the step; the table's type guarantees that there is one. */
-export const runStep = async (context: ChangeContext, step: Step): Promise<void> => {
-	const execute = EXECUTORS[step.kind] as (context: ChangeContext, step: Step) => Promise<void>;
-	await execute(context, step);
+const setBrickAside: Executor<'setBrickAside'> = async (context, step) => {
+	const {node, to} = context;
+	const kept = await dropBrick(node, step.directory);
+	remember(node, retiredState(node.state, to, kept ?? step.directory, new Date().toISOString()));
+	context.progress(whereKept(kept));
+};
+
+const unlock: Executor<'unlock'> = async context => {
+	await context.lockedIn?.unlock(MACHINERY.lock);
+	context.lockedIn = undefined;
 };

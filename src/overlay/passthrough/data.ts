@@ -20,64 +20,6 @@ const COPIED_MAX_BYTES = 4n << 20n;
 
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 
-/** An append moves the position of the open file, which outlives this process: by it the next one tells whose bytes stand there. */
-const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint): number =>
-	append === 0 ? pwrite(fd, data, offset) : write(fd, data);
-
-/**
- * Writes through a descriptor of its own, with other flags than the handle's. Only the WRITE says whether it appends: fcntl(F_SETFL) can
- * change O_APPEND on an open file, and the kernel writes back a memory map through any handle of the file. Other threads use the handle's
- * descriptor, so its flags must not change.
- */
-const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
-	const own = reopen(fd, O.WRONLY | flags);
-	if (own < 0) return own;
-	const written = pwrite(own, data, offset);
-	close(own);
-	return written;
-};
-
-/**
- * Moves an mtime that a write has left as it was by a nanosecond, so that other nodes see that the file has changed.
- * @param beganMs when the write began, as Date.now(): this node's clock may have passed the mtime since
- */
-const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
-	if (statDescriptor(fd, statx) < 0 || !isFromAhead(statx, beganMs - 1)) return;
-	const sec = statx.readBigInt64LE(STATX.mtimeSec);
-	const nsec = statx.readUInt32LE(STATX.mtimeNsec) + 1;
-	futimens(fd, 'omit', nsec < 1e9 ? {sec, nsec} : {sec: sec + 1n, nsec: 0});
-};
-
-/** More than others append between two looks at the length. */
-const APPENDED_MAX_BYTES = 1 << 20;
-const SEEK_CUR = 1;
-
-/**
- * Whether a killed process has appended the data to a file that had ended at `from`.
- * @returns undefined when that can't be told: another node may have appended the same, or only a part may be there
- */
-const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): boolean | undefined => {
-	const length = Number(size - from);
-	if (length < 0 || length > APPENDED_MAX_BYTES) return undefined;
-	const own = reopen(fd, O.RDONLY);
-	if (own < 0) return undefined;
-	const tail = Buffer.alloc(length);
-	let at = 0;
-	for (let read = 1; at < length && read > 0; at += Math.max(read, 0))
-		read = pread(own, tail.subarray(at), from + BigInt(at));
-	close(own);
-	if (at < length) return undefined;
-	if (tail.equals(data) && lseek(fd, 0, SEEK_CUR) === size) return true;
-	const isPart = length < data.length && tail.equals(data.subarray(0, length));
-	return isPart || tail.includes(data) ? undefined : false;
-};
-
-/**
- * FALLOCATE and COPY_FILE_RANGE have no flag that asks to drop the set-id bits. hekafsd makes the change as root, which keeps them, so drop
- * them for all other users.
- */
-const dropForUser = (fd: number, caller: Caller): number => (caller.uid === 0 ? 0 : dropSetIds(fd, caller));
-
 export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: Context): DataOperations => ({
 	read: (_caller, _nodeid, fh, offset, _flags, into) =>
 		guard.read(generation => bindings.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
@@ -157,3 +99,61 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 		);
 	},
 });
+
+/** An append moves the position of the open file, which outlives this process: by it the next one tells whose bytes stand there. */
+const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint): number =>
+	append === 0 ? pwrite(fd, data, offset) : write(fd, data);
+
+/**
+ * Writes through a descriptor of its own, with other flags than the handle's. Only the WRITE says whether it appends: fcntl(F_SETFL) can
+ * change O_APPEND on an open file, and the kernel writes back a memory map through any handle of the file. Other threads use the handle's
+ * descriptor, so its flags must not change.
+ */
+const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
+	const own = reopen(fd, O.WRONLY | flags);
+	if (own < 0) return own;
+	const written = pwrite(own, data, offset);
+	close(own);
+	return written;
+};
+
+/**
+ * Moves an mtime that a write has left as it was by a nanosecond, so that other nodes see that the file has changed.
+ * @param beganMs when the write began, as Date.now(): this node's clock may have passed the mtime since
+ */
+const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
+	if (statDescriptor(fd, statx) < 0 || !isFromAhead(statx, beganMs - 1)) return;
+	const sec = statx.readBigInt64LE(STATX.mtimeSec);
+	const nsec = statx.readUInt32LE(STATX.mtimeNsec) + 1;
+	futimens(fd, 'omit', nsec < 1e9 ? {sec, nsec} : {sec: sec + 1n, nsec: 0});
+};
+
+/** More than others append between two looks at the length. */
+const APPENDED_MAX_BYTES = 1 << 20;
+const SEEK_CUR = 1;
+
+/**
+ * Whether a killed process has appended the data to a file that had ended at `from`.
+ * @returns undefined when that can't be told: another node may have appended the same, or only a part may be there
+ */
+const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): boolean | undefined => {
+	const length = Number(size - from);
+	if (length < 0 || length > APPENDED_MAX_BYTES) return undefined;
+	const own = reopen(fd, O.RDONLY);
+	if (own < 0) return undefined;
+	const tail = Buffer.alloc(length);
+	let at = 0;
+	for (let read = 1; at < length && read > 0; at += Math.max(read, 0))
+		read = pread(own, tail.subarray(at), from + BigInt(at));
+	close(own);
+	if (at < length) return undefined;
+	if (tail.equals(data) && lseek(fd, 0, SEEK_CUR) === size) return true;
+	const isPart = length < data.length && tail.equals(data.subarray(0, length));
+	return isPart || tail.includes(data) ? undefined : false;
+};
+
+/**
+ * FALLOCATE and COPY_FILE_RANGE have no flag that asks to drop the set-id bits. hekafsd makes the change as root, which keeps them, so drop
+ * them for all other users.
+ */
+const dropForUser = (fd: number, caller: Caller): number => (caller.uid === 0 ? 0 : dropSetIds(fd, caller));

@@ -30,117 +30,7 @@ const THIS_DIRECTORY = cstring('.');
 export const fileOperations = (ctx: Context): FileOperations => {
 	const {guard, nodes, handles, held, bindings} = ctx;
 
-	/**
-	 * Makes a handle for the descriptor, or closes it when the table of handles is full.
-	 * @param keep whether the kernel may keep its cached pages of the file
-	 */
-	const openHandle = (
-		nodeid: number,
-		fd: number,
-		flags: number,
-		generation: number,
-		keep = false,
-	): OpenReply | number => {
-		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
-		if (fh === 0) {
-			close(fd);
-			return -ERRNO.ENFILE;
-		}
-		// An append must reach the backing in one piece. The page cache may split it, and a writer on another node could get in between.
-		// O_DIRECT asks to bypass the cache anyway.
-		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keep ? FOPEN.KEEP_CACHE : 0;
-		return {fh, openFlags};
-	};
-
-	/** Answers CREATE or TMPFILE with the file of `fd`. */
-	const created = (
-		fd: number,
-		flags: number,
-		generation: number,
-		entry: () => Entry | number,
-	): Created | number => {
-		const result = statDescriptor(fd, ctx.statx);
-		const given = result < 0 ? result : entry();
-		if (typeof given === 'number') {
-			close(fd);
-			return given;
-		}
-		const open = openHandle(given.nodeid, fd, flags, generation);
-		if (typeof open !== 'number') return {entry: given, open};
-		ctx.inodes.forget(given.nodeid, 1);
-		return open;
-	};
-
-	/**
-	 * Opens a file that another node has made since the kernel found the name free. The kernel checks no permissions on a file that it
-	 * believes to be new, so open(2) runs with the caller's ids. Where that gives EACCES, the answer is ESTALE: the kernel looks the name up
-	 * again and checks the permissions itself.
-	 */
-	const openFound = (caller: Caller, directory: number, name: Buffer, flags: number): number => {
-		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		if (found < 0) return found;
-		const result = statDescriptor(found, ctx.statx);
-		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
-		// Not a regular file: after ESTALE the kernel looks the name up again and treats it as what it is.
-		const fd =
-			result < 0 ? result : isFile ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
-		close(found);
-		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
-	};
-
-	/** Always tries O_EXCL first: of several nodes, exactly one makes the file. */
-	const createFile = (
-		caller: Caller,
-		directory: number,
-		name: Buffer,
-		flags: number,
-		mode: number,
-	): number => {
-		const openFlags = bindings.backingFlags(flags);
-		for (let tries = 0; tries < TRIES; tries++) {
-			const fd = asCaller(caller, directory, () =>
-				openat(directory, name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
-			);
-			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
-			const found = openFound(caller, directory, name, openFlags | (flags & O.TRUNC));
-			if (found !== -ERRNO.ENOENT) return found;
-		}
-		return -ERRNO.ESTALE;
-	};
-
-	/** POSIX: closing any descriptor of a file releases all locks that the process has on it. */
-	const dropLocks = (nodeid: number, owner: bigint): void => {
-		const lock = handles.pinLockOf(nodeid, owner);
-		if (lock !== undefined) bindings.release(lock, () => endLock(lock));
-	};
-
-	/** Unlocks explicitly: for a file without a name the descriptor may be a dup(2), and closing that releases no lock. */
-	const endLock = (lock: Handle): void =>
-		held.exclusively(lock.fh, () => {
-			if (decodeLocks(handles.bytesOf(lock.fh)).ranges.length > 0)
-				ofdSetLock(lock.fd, F.UNLCK, 0n, OFFSET_MAX);
-			// A lost lock stays marked: its holder still gets an error, at the latest from this close(2).
-			for (const each of bindings.usedWith(lock)) if (!held.isLost(each)) held.letGo(each);
-			handles.close(lock.fh);
-		});
-
-	/**
-	 * Releases the locks of an open file description (F_OFD_SETLK), which end with it. For their owner the kernel sends no FLUSH, only this
-	 * RELEASE. A process with POSIX locks through this handle has closed it before, which released them.
-	 */
-	const endLocksVia = (nodeid: number, fh: number): void => {
-		for (const lock of handles.pinLocksOf(nodeid))
-			bindings.release(lock, () => {
-				if (decodeLocks(handles.bytesOf(lock.fh)).via === fh) endLock(lock);
-			});
-	};
-
-	const sync = (fh: number, dataOnly: boolean): number =>
-		guard.finish(generation =>
-			bindings.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
-		);
-
-	return {
+	const operations: FileOperations = {
 		open(caller, nodeid, flags, killSuidgid) {
 			const run = (generation: number): OpenReply | number => {
 				const openFlags = bindings.backingFlags(flags);
@@ -238,4 +128,116 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		fsync: (_caller, _nodeid, fh, dataOnly) => sync(fh, dataOnly),
 		fsyncdir: (_caller, _nodeid, fh, dataOnly) => sync(fh, dataOnly),
 	};
+
+	/** Always tries O_EXCL first: of several nodes, exactly one makes the file. */
+	const createFile = (
+		caller: Caller,
+		directory: number,
+		name: Buffer,
+		flags: number,
+		mode: number,
+	): number => {
+		const openFlags = bindings.backingFlags(flags);
+		for (let tries = 0; tries < TRIES; tries++) {
+			const fd = asCaller(caller, directory, () =>
+				openat(directory, name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
+			);
+			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
+			const found = openFound(caller, directory, name, openFlags | (flags & O.TRUNC));
+			if (found !== -ERRNO.ENOENT) return found;
+		}
+		return -ERRNO.ESTALE;
+	};
+
+	/**
+	 * Opens a file that another node has made since the kernel found the name free. The kernel checks no permissions on a file that it
+	 * believes to be new, so open(2) runs with the caller's ids. Where that gives EACCES, the answer is ESTALE: the kernel looks the name up
+	 * again and checks the permissions itself.
+	 */
+	const openFound = (caller: Caller, directory: number, name: Buffer, flags: number): number => {
+		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
+		if (found < 0) return found;
+		const result = statDescriptor(found, ctx.statx);
+		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
+		// Not a regular file: after ESTALE the kernel looks the name up again and treats it as what it is.
+		const fd =
+			result < 0 ? result : isFile ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
+		close(found);
+		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
+	};
+
+	/** Answers CREATE or TMPFILE with the file of `fd`. */
+	const created = (
+		fd: number,
+		flags: number,
+		generation: number,
+		entry: () => Entry | number,
+	): Created | number => {
+		const result = statDescriptor(fd, ctx.statx);
+		const given = result < 0 ? result : entry();
+		if (typeof given === 'number') {
+			close(fd);
+			return given;
+		}
+		const open = openHandle(given.nodeid, fd, flags, generation);
+		if (typeof open !== 'number') return {entry: given, open};
+		ctx.inodes.forget(given.nodeid, 1);
+		return open;
+	};
+
+	/**
+	 * Makes a handle for the descriptor, or closes it when the table of handles is full.
+	 * @param keep whether the kernel may keep its cached pages of the file
+	 */
+	const openHandle = (
+		nodeid: number,
+		fd: number,
+		flags: number,
+		generation: number,
+		keep = false,
+	): OpenReply | number => {
+		const fh = handles.open({kind: 'file', nodeid, fd, generation, flags: flags & ~O.TRUNC});
+		if (fh === 0) {
+			close(fd);
+			return -ERRNO.ENFILE;
+		}
+		// An append must reach the backing in one piece. The page cache may split it, and a writer on another node could get in between.
+		// O_DIRECT asks to bypass the cache anyway.
+		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keep ? FOPEN.KEEP_CACHE : 0;
+		return {fh, openFlags};
+	};
+
+	/** POSIX: closing any descriptor of a file releases all locks that the process has on it. */
+	const dropLocks = (nodeid: number, owner: bigint): void => {
+		const lock = handles.pinLockOf(nodeid, owner);
+		if (lock !== undefined) bindings.release(lock, () => endLock(lock));
+	};
+
+	/**
+	 * Releases the locks of an open file description (F_OFD_SETLK), which end with it. For their owner the kernel sends no FLUSH, only this
+	 * RELEASE. A process with POSIX locks through this handle has closed it before, which released them.
+	 */
+	const endLocksVia = (nodeid: number, fh: number): void => {
+		for (const lock of handles.pinLocksOf(nodeid))
+			bindings.release(lock, () => {
+				if (decodeLocks(handles.bytesOf(lock.fh)).via === fh) endLock(lock);
+			});
+	};
+
+	/** Unlocks explicitly: for a file without a name the descriptor may be a dup(2), and closing that releases no lock. */
+	const endLock = (lock: Handle): void =>
+		held.exclusively(lock.fh, () => {
+			if (decodeLocks(handles.bytesOf(lock.fh)).ranges.length > 0)
+				ofdSetLock(lock.fd, F.UNLCK, 0n, OFFSET_MAX);
+			// A lost lock stays marked: its holder still gets an error, at the latest from this close(2).
+			for (const each of bindings.usedWith(lock)) if (!held.isLost(each)) held.letGo(each);
+			handles.close(lock.fh);
+		});
+
+	const sync = (fh: number, dataOnly: boolean): number =>
+		guard.finish(generation =>
+			bindings.withHandle(fh, generation, ({fd}) => (dataOnly ? fdatasync(fd) : fsync(fd))),
+		);
+
+	return operations;
 };
