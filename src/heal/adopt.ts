@@ -13,22 +13,56 @@ import {type GenerationMount, sleep} from './ports.ts';
 import {brickProblem, ownServer, serveAdopted, startBrick} from './serving.ts';
 import {readSecret} from './store.ts';
 
+/** A look through a mount, and the verdict on it. */
+export interface Judged {
+	readonly look: Look;
+	readonly verdict: Verdict;
+}
+
 /**
- * The state after the filesystem was seen to record `set`. The brick stays in it even if the set does not name this node: a joining node
- * has its brick before, and a retired one still has to move its brick aside.
+ * Adopts `set`. If the filesystem records another, newer set, adopts that one instead. This node's brick gets its new name only after the
+ * set was verified, unless it takes part in the change to this set.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED; the generation in use stays as it was
  */
-export const verifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
-	format: 2,
-	filesystemId: set.filesystemId,
-	set,
-	closed: before !== undefined && sameSet(before.set, set) ? before.closed : 0,
-	// A pending change from this very set goes on.
-	pending: before?.pending != null && sameSet(before.pending.change.from, set) ? before.pending : null,
-	brick: before?.brick ?? null,
-	founding: false,
-	retired: before?.retired ?? null,
-	rejoinsAfter: before?.rejoinsAfter,
-});
+export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
+	await startBrickIfPossible(node, set);
+	const {mount, verdict, look} = await mountJudged(node, set);
+	if (verdict.kind === 'agreed') {
+		await switchTo(node, mount, set, look);
+		await serveAdopted(node, set);
+		return;
+	}
+	await mount.end();
+	const recorded = verdict.kind === 'disagreed' ? verdict.recorded : undefined;
+	if (recorded !== undefined && recorded.epoch > set.epoch && !sameSet(recorded, set)) {
+		node.ports.log(`the filesystem records epoch ${recorded.epoch}; mounting that set`);
+		await adoptRecorded(node, recorded);
+		return;
+	}
+	throw new HekafsError(
+		'HEKAFS_MOUNT_FAILED',
+		`epoch ${set.epoch} is not what the filesystem records: ${verdict.reasons.map(r => r.text).join('; ')}`,
+	);
+};
+
+/** A brick that can't be started, for example because its disk is lost, is an error only when the other servers are no quorum. */
+const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> => {
+	try {
+		await startBrick(node, set);
+	} catch (error) {
+		if (!hasQuorumWithout(set, node.self)) throw error;
+		node.problems.set('brick', brickProblem(error));
+	}
+};
+
+/**
+ * Adopts a set that was read in the filesystem through a mount with quorum. The set is remembered first: this node's brick may be needed
+ * for it.
+ */
+export const adoptRecorded = async (node: Node, set: ServerSet): Promise<void> => {
+	if (node.state !== undefined && hasServer(set, node.self)) rememberVerified(node, set);
+	await adopt(node, set);
+};
 
 /**
  * The state of a node that is not in the set in use, and whose brick was moved to `directory`.
@@ -52,55 +86,55 @@ export const retiredState = (
 	rejoinsAfter: before?.rejoinsAfter === setIdOf(set) ? before.rejoinsAfter : undefined,
 });
 
+const LOOK_AGAIN_MS = 100;
+/** The client in use tries to connect every 3 s. */
+const CLIENT_RETRIES_MS = 4000;
+
 /**
- * How long a new mount may take until it shows an agreed set. Bricks that were just restarted need a moment, and AFR waits 10 s for a
- * server that does not answer at all (afr_notify, observed).
+ * Restores a mount that has lost quorum: by the client in use or a new one, whichever is connected first. A new client connects at once,
+ * the one in use within 3 s. But while a server does not answer at all, a new client first waits 10 s for it, which the one in use has done
+ * already.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED when neither finds a quorum
  */
-const AGREE_LIMIT_MS = 25_000;
-const AGREE_POLL_MS = 50;
-
-/** A look through a mount, and the verdict on it. */
-export interface Judged {
-	readonly look: Look;
-	readonly verdict: Verdict;
-}
-
-/** Reports the missing quorum long before the mount is given up. */
-const sayWhyNotMounted = (node: Node, look: Look): void => {
-	// A brick that was just started may not take connections yet.
-	if (node.current !== undefined || look.kind !== 'failed' || passes(look, 0, ownServer(node))) return;
-	node.problems.set('mount', reasonFor.tooFewServers(look.set, look.reachable));
-	node.switched();
+export const reconnect = async (node: Node, set: ServerSet): Promise<void> => {
+	// Another mount came into use while this waited for its turn. A needless one would cost processor time while writers wait.
+	if (node.look?.kind !== 'failed') return;
+	const over = new AbortController();
+	const isOver = (): boolean => over.signal.aborted;
+	const recovered = untilRecovered(node, over.signal).then(() => over.abort());
+	// Of two servers, the one that stayed up knows this node's locks, and a new mount would have to give them up there first (ADR-0070).
+	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
+		await Promise.race([recovered, sleep(node.ports, CLIENT_RETRIES_MS)]);
+	if (isOver()) return;
+	try {
+		const {mount, verdict, look} = await mountJudged(node, set, over.signal);
+		if (verdict.kind === 'agreed' && !isOver()) await switchTo(node, mount, set, look);
+		else await mount.end();
+	} catch (error) {
+		// A newer set is known by now and is adopted next, so this failure does not matter.
+		if (!isOver() && node.heardEpoch <= set.epoch) throw error;
+	} finally {
+		over.abort();
+	}
 };
 
 /**
- * Looks through the mount until the verdict is `agreed` or `disagreed`.
- * @param leave called after each look without a verdict; true ends the waiting, with the verdict `unknown`
- * @throws HekafsError HEKAFS_MOUNT_FAILED when it takes too long or further looks are pointless
+ * Looks through the mount in use until it works again, and lets writers go on at once.
+ * @param over ends it before that
  */
-export const untilAgreed = async (
-	node: Node,
-	mount: GenerationMount,
-	leave: (look: Look) => boolean = () => false,
-): Promise<Judged> => {
-	const deadline = node.ports.now() + AGREE_LIMIT_MS;
-	for (;;) {
-		const look = await lookThrough(mount);
-		if (look.kind === 'local') throw new Error('BUG: a local directory has no set to agree on');
-		const verdict: Verdict = look.kind === 'seen' ? judge(look.view) : {kind: 'unknown', reasons: []};
-		if (verdict.kind !== 'unknown' || leave(look)) return {look, verdict};
-		sayWhyNotMounted(node, look);
-		const outdated = node.heardEpoch > (mount.set?.epoch ?? 0);
-		// Only this node writes the record of a filesystem that it founds: if its brick answers without one, none will come.
-		const isCutOff = node.state?.founding === true && seesAll(look, node.state.set);
-		if (outdated || isCutOff || node.ports.now() > deadline || !(await mount.alive())) {
-			const problem = look.kind === 'failed' ? look.problem : 'it does not answer';
-			throw new HekafsError(
-				'HEKAFS_MOUNT_FAILED',
-				`the config filesystem (epoch ${mount.set?.epoch ?? '?'}) can't be used: ${verdict.reasons.map(({text}) => text).join('; ') || problem}`,
-			);
+const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
+	const {current} = node;
+	while (current !== undefined) {
+		const look = await lookThrough(current);
+		// An answer of an older generation is dropped (I6).
+		if (over.aborted || node.current !== current) return;
+		if (look.kind === 'seen' && judge(look.view).kind === 'agreed') {
+			node.look = look;
+			node.answeredAtMs = node.ports.now();
+			node.switched();
+			return;
 		}
-		await sleep(node.ports, AGREE_POLL_MS);
+		await sleep(node.ports, LOOK_AGAIN_MS);
 	}
 };
 
@@ -133,26 +167,49 @@ const mountJudged = async (
 };
 
 /**
- * Takes over what the filesystem records. A node without a brick does so even if its disk is full or read-only: it has no vote to lose, and
- * learns the same again after a restart.
- * @throws HekafsError when the state of a config server can't be written
+ * How long a new mount may take until it shows an agreed set. Bricks that were just restarted need a moment, and AFR waits 10 s for a
+ * server that does not answer at all (afr_notify, observed).
  */
-export const remember = (node: Node, state: NodeState): void => {
-	try {
-		node.setState(state);
-	} catch (error) {
-		if (state.brick !== null) throw error;
-		node.ports.log(`epoch ${state.set.epoch} is remembered only until hekafsd ends: ${inOneLine(error)}`);
-		node.state = state;
+const AGREE_LIMIT_MS = 25_000;
+const AGREE_POLL_MS = 50;
+
+/**
+ * Looks through the mount until the verdict is `agreed` or `disagreed`.
+ * @param leave called after each look without a verdict; true ends the waiting, with the verdict `unknown`
+ * @throws HekafsError HEKAFS_MOUNT_FAILED when it takes too long or further looks are pointless
+ */
+export const untilAgreed = async (
+	node: Node,
+	mount: GenerationMount,
+	leave: (look: Look) => boolean = () => false,
+): Promise<Judged> => {
+	const deadline = node.ports.now() + AGREE_LIMIT_MS;
+	for (;;) {
+		const look = await lookThrough(mount);
+		if (look.kind === 'local') throw new Error('BUG: a local directory has no set to agree on');
+		const verdict: Verdict = look.kind === 'seen' ? judge(look.view) : {kind: 'unknown', reasons: []};
+		if (verdict.kind !== 'unknown' || leave(look)) return {look, verdict};
+		sayWhyNotMounted(node, look);
+		const outdated = node.heardEpoch > (mount.set?.epoch ?? 0);
+		// Only this node writes the record of a filesystem that it founds: if its brick answers without one, none will come.
+		const isCutOff = node.state?.founding === true && seesAll(look, node.state.set);
+		if (outdated || isCutOff || node.ports.now() > deadline || !(await mount.alive())) {
+			const problem = look.kind === 'failed' ? look.problem : 'it does not answer';
+			throw new HekafsError(
+				'HEKAFS_MOUNT_FAILED',
+				`the config filesystem (epoch ${mount.set?.epoch ?? '?'}) can't be used: ${verdict.reasons.map(({text}) => text).join('; ') || problem}`,
+			);
+		}
+		await sleep(node.ports, AGREE_POLL_MS);
 	}
 };
 
-const rememberVerified = (node: Node, set: ServerSet): void => {
-	const {state, self} = node;
-	const next = verifiedState(state, set);
-	// A node that has left the set itself, to get a new brick, joins again. One that was removed by another node does not.
-	const hasLeft = state !== undefined && hasServer(state.set, self) && !hasServer(set, self);
-	remember(node, hasLeft && state.rejoinsAfter !== setIdOf(set) ? {...next, rejoinsAfter: undefined} : next);
+/** Reports the missing quorum long before the mount is given up. */
+const sayWhyNotMounted = (node: Node, look: Look): void => {
+	// A brick that was just started may not take connections yet.
+	if (node.current !== undefined || look.kind !== 'failed' || passes(look, 0, ownServer(node))) return;
+	node.problems.set('mount', reasonFor.tooFewServers(look.set, look.reachable));
+	node.switched();
 };
 
 /**
@@ -192,99 +249,42 @@ export const switchTo = async (
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 
-/** A brick that can't be started, for example because its disk is lost, is an error only when the other servers are no quorum. */
-const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> => {
+const rememberVerified = (node: Node, set: ServerSet): void => {
+	const {state, self} = node;
+	const next = verifiedState(state, set);
+	// A node that has left the set itself, to get a new brick, joins again. One that was removed by another node does not.
+	const hasLeft = state !== undefined && hasServer(state.set, self) && !hasServer(set, self);
+	remember(node, hasLeft && state.rejoinsAfter !== setIdOf(set) ? {...next, rejoinsAfter: undefined} : next);
+};
+
+/**
+ * The state after the filesystem was seen to record `set`. The brick stays in it even if the set does not name this node: a joining node
+ * has its brick before, and a retired one still has to move its brick aside.
+ */
+export const verifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
+	format: 2,
+	filesystemId: set.filesystemId,
+	set,
+	closed: before !== undefined && sameSet(before.set, set) ? before.closed : 0,
+	// A pending change from this very set goes on.
+	pending: before?.pending != null && sameSet(before.pending.change.from, set) ? before.pending : null,
+	brick: before?.brick ?? null,
+	founding: false,
+	retired: before?.retired ?? null,
+	rejoinsAfter: before?.rejoinsAfter,
+});
+
+/**
+ * Takes over what the filesystem records. A node without a brick does so even if its disk is full or read-only: it has no vote to lose, and
+ * learns the same again after a restart.
+ * @throws HekafsError when the state of a config server can't be written
+ */
+export const remember = (node: Node, state: NodeState): void => {
 	try {
-		await startBrick(node, set);
+		node.setState(state);
 	} catch (error) {
-		if (!hasQuorumWithout(set, node.self)) throw error;
-		node.problems.set('brick', brickProblem(error));
-	}
-};
-
-/**
- * Adopts `set`. If the filesystem records another, newer set, adopts that one instead. This node's brick gets its new name only after the
- * set was verified, unless it takes part in the change to this set.
- * @throws HekafsError HEKAFS_MOUNT_FAILED; the generation in use stays as it was
- */
-export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
-	await startBrickIfPossible(node, set);
-	const {mount, verdict, look} = await mountJudged(node, set);
-	if (verdict.kind === 'agreed') {
-		await switchTo(node, mount, set, look);
-		await serveAdopted(node, set);
-		return;
-	}
-	await mount.end();
-	const recorded = verdict.kind === 'disagreed' ? verdict.recorded : undefined;
-	if (recorded !== undefined && recorded.epoch > set.epoch && !sameSet(recorded, set)) {
-		node.ports.log(`the filesystem records epoch ${recorded.epoch}; mounting that set`);
-		await adoptRecorded(node, recorded);
-		return;
-	}
-	throw new HekafsError(
-		'HEKAFS_MOUNT_FAILED',
-		`epoch ${set.epoch} is not what the filesystem records: ${verdict.reasons.map(r => r.text).join('; ')}`,
-	);
-};
-
-/**
- * Adopts a set that was read in the filesystem through a mount with quorum. The set is remembered first: this node's brick may be needed
- * for it.
- */
-export const adoptRecorded = async (node: Node, set: ServerSet): Promise<void> => {
-	if (node.state !== undefined && hasServer(set, node.self)) rememberVerified(node, set);
-	await adopt(node, set);
-};
-
-const LOOK_AGAIN_MS = 100;
-/** The client in use tries to connect every 3 s. */
-const CLIENT_RETRIES_MS = 4000;
-
-/**
- * Looks through the mount in use until it works again, and lets writers go on at once.
- * @param over ends it before that
- */
-const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
-	const {current} = node;
-	while (current !== undefined) {
-		const look = await lookThrough(current);
-		// An answer of an older generation is dropped (I6).
-		if (over.aborted || node.current !== current) return;
-		if (look.kind === 'seen' && judge(look.view).kind === 'agreed') {
-			node.look = look;
-			node.answeredAtMs = node.ports.now();
-			node.switched();
-			return;
-		}
-		await sleep(node.ports, LOOK_AGAIN_MS);
-	}
-};
-
-/**
- * Restores a mount that has lost quorum: by the client in use or a new one, whichever is connected first. A new client connects at once,
- * the one in use within 3 s. But while a server does not answer at all, a new client first waits 10 s for it, which the one in use has done
- * already.
- * @throws HekafsError HEKAFS_MOUNT_FAILED when neither finds a quorum
- */
-export const reconnect = async (node: Node, set: ServerSet): Promise<void> => {
-	// Another mount came into use while this waited for its turn. A needless one would cost processor time while writers wait.
-	if (node.look?.kind !== 'failed') return;
-	const over = new AbortController();
-	const isOver = (): boolean => over.signal.aborted;
-	const recovered = untilRecovered(node, over.signal).then(() => over.abort());
-	// Of two servers, the one that stayed up knows this node's locks, and a new mount would have to give them up there first (ADR-0070).
-	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
-		await Promise.race([recovered, sleep(node.ports, CLIENT_RETRIES_MS)]);
-	if (isOver()) return;
-	try {
-		const {mount, verdict, look} = await mountJudged(node, set, over.signal);
-		if (verdict.kind === 'agreed' && !isOver()) await switchTo(node, mount, set, look);
-		else await mount.end();
-	} catch (error) {
-		// A newer set is known by now and is adopted next, so this failure does not matter.
-		if (!isOver() && node.heardEpoch <= set.epoch) throw error;
-	} finally {
-		over.abort();
+		if (state.brick !== null) throw error;
+		node.ports.log(`epoch ${state.set.epoch} is remembered only until hekafsd ends: ${inOneLine(error)}`);
+		node.state = state;
 	}
 };

@@ -311,6 +311,32 @@ export class Loop {
 		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
 	}
 
+	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
+	#moveGate(): void {
+		const {node, afterTurn} = this.#options;
+		this.#reads.choose();
+		this.#decision = decide(this.#facts());
+		const {gate} = node.ports;
+		// The copy may serve only behind a closed gate, and a read that fails at a refusing one gives up. So reads wait in between.
+		const isHeld =
+			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
+		this.#reads.apply();
+		const changed = gate.set({
+			state: this.#decision.gate,
+			generation: node.current?.generation ?? gate.view().generation,
+			epoch: node.current?.set?.epoch ?? 0,
+			degraded: this.#decision.degraded,
+			unhealed: this.#decision.unhealed,
+		});
+		if (changed || isHeld) {
+			node.expectMount(this.#decision.gate === 'switching');
+			node.ports.log(
+				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,
+			);
+		}
+		afterTurn(this.#decision);
+	}
+
 	async #correct(): Promise<void> {
 		const {node} = this.#options;
 		const correction = await this.plannedCorrection();
@@ -421,31 +447,5 @@ export class Loop {
 			mounting: this.#reads.toMount && (node.state !== undefined || notMounted.code === 'starting'),
 			heals: this.#heals.heals,
 		};
-	}
-
-	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
-	#moveGate(): void {
-		const {node, afterTurn} = this.#options;
-		this.#reads.choose();
-		this.#decision = decide(this.#facts());
-		const {gate} = node.ports;
-		// The copy may serve only behind a closed gate, and a read that fails at a refusing one gives up. So reads wait in between.
-		const isHeld =
-			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
-		this.#reads.apply();
-		const changed = gate.set({
-			state: this.#decision.gate,
-			generation: node.current?.generation ?? gate.view().generation,
-			epoch: node.current?.set?.epoch ?? 0,
-			degraded: this.#decision.degraded,
-			unhealed: this.#decision.unhealed,
-		});
-		if (changed || isHeld) {
-			node.expectMount(this.#decision.gate === 'switching');
-			node.ports.log(
-				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,
-			);
-		}
-		afterTurn(this.#decision);
 	}
 }

@@ -53,6 +53,16 @@ export class GateReader {
 		this.#now = now;
 	}
 
+	view(): GateView {
+		return {
+			state: this.state,
+			generation: Atomics.load(this.cells, GENERATION) as Generation,
+			epoch: Atomics.load(this.cells, EPOCH),
+			degraded: Atomics.load(this.cells, DEGRADED) === 1,
+			unhealed: Atomics.load(this.cells, UNHEALED) === 1,
+		};
+	}
+
 	get state(): GateState {
 		const state = this.#stored();
 		// The writer is late, usually for a moment on a busy machine, so mutations wait for it.
@@ -63,16 +73,6 @@ export class GateReader {
 
 	#stored(): GateState {
 		return STATES[Atomics.load(this.cells, STATE)] ?? 'refusing';
-	}
-
-	view(): GateView {
-		return {
-			state: this.state,
-			generation: Atomics.load(this.cells, GENERATION) as Generation,
-			epoch: Atomics.load(this.cells, EPOCH),
-			degraded: Atomics.load(this.cells, DEGRADED) === 1,
-			unhealed: Atomics.load(this.cells, UNHEALED) === 1,
-		};
 	}
 
 	/** How many ms ago the main thread last renewed the lease. */

@@ -103,6 +103,19 @@ export class Recorder {
 		return pathOf(this.#inodes, where);
 	}
 
+	/** Counts a successful write. The writes through a handle become one record when it is closed, or after a while. */
+	wrote(caller: Caller, nodeid: number, fh: number, bytes: number): void {
+		// Read the writer's name while it waits for the answer; later the process may have ended.
+		this.#commandOf(caller.pid);
+		if (this.#writes.add(fh, bytes, caller)) this.closed(nodeid, fh);
+	}
+
+	/** Records the writes through a handle. To be called at each close(2). */
+	closed(nodeid: number, fh: number): void {
+		const writes = this.#writes.take(fh);
+		if (writes !== undefined) this.record(writes, 'write', 0, {path: this.pathOf({nodeid})}, writes);
+	}
+
 	/**
 	 * Records a finished request. One that the gate refused (EROFS) never reached the filesystem and is left out.
 	 * @param result ≥ 0 or a negative errno
@@ -144,19 +157,6 @@ export class Recorder {
 	 */
 	bringToServers(): void {
 		this.#ring.untilWritten(WRITTEN_LIMIT_MS);
-	}
-
-	/** Counts a successful write. The writes through a handle become one record when it is closed, or after a while. */
-	wrote(caller: Caller, nodeid: number, fh: number, bytes: number): void {
-		// Read the writer's name while it waits for the answer; later the process may have ended.
-		this.#commandOf(caller.pid);
-		if (this.#writes.add(fh, bytes, caller)) this.closed(nodeid, fh);
-	}
-
-	/** Records the writes through a handle. To be called at each close(2). */
-	closed(nodeid: number, fh: number): void {
-		const writes = this.#writes.take(fh);
-		if (writes !== undefined) this.record(writes, 'write', 0, {path: this.pathOf({nodeid})}, writes);
 	}
 
 	#commandOf(pid: number): string {

@@ -15,7 +15,7 @@ import {settle, undoFounding} from './settle.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
 /** The node that makes the change. */
-interface Actor {
+interface ActingNode {
 	readonly node: Node;
 	readonly loop: Pick<Loop, 'nudge'>;
 	/** Asks all other nodes now. */
@@ -28,7 +28,7 @@ interface Actor {
  * @throws the error of the step, unless the new set is in use all the same
  */
 export const execute = async (
-	{node, loop, discover}: Actor,
+	{node, loop, discover}: ActingNode,
 	plan: Plan,
 	nameOf: NameOf,
 	progress: ChangeContext['progress'],
@@ -75,7 +75,10 @@ export const execute = async (
 };
 
 /** Two nodes that found a filesystem at the same moment did not see each other before. Now each does, and neither goes on. */
-const requireOnlyFounder = async (discover: Actor['discover'], filesystemId: FilesystemId): Promise<void> => {
+const requireOnlyFounder = async (
+	discover: ActingNode['discover'],
+	filesystemId: FilesystemId,
+): Promise<void> => {
 	const {answers} = await discover();
 	for (const [uuid, answer] of answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;

@@ -107,13 +107,13 @@ export class PeerHandler {
 			case 'start':
 			case 'heal':
 				return this.#serve(change, question);
-			case 'marked':
-				return this.#marked(change);
 			case 'blames':
 				return {
 					kind: 'blames',
 					entries: await node.ports.bricks.blames(this.#directoryServed(change), question.among),
 				};
+			case 'marked':
+				return this.#marked(change);
 			case 'promise':
 			case 'accept':
 				return this.#answer(change, question);
@@ -128,13 +128,6 @@ export class PeerHandler {
 		}
 	}
 
-	/** Does not wait for a turn of this node, which may itself be settling this change and waiting for the node that asks. */
-	async #answer(change: SetChange, ask: Ask): Promise<Answer> {
-		const answer = this.#node.vote(change, ask);
-		if (answer.kind === 'yes') await fence(this.#node);
-		return answer;
-	}
-
 	/** This node must have recorded the change before. */
 	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<Answer> {
 		const node = this.#node;
@@ -145,15 +138,7 @@ export class PeerHandler {
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
-	/** The brick directory that takes part in the change. */
-	#directoryServed({to}: SetChange): string {
-		const node = this.#node;
-		const directory = node.state?.brick?.directory;
-		if (directory === undefined || !exportsNow(node, to)) throw noBrick();
-		return directory;
-	}
-
-	/** Whether that brick blames the joining server, and whether this node can fill it. */
+	/** Whether this node's brick blames the joining server, and whether this node can fill it. */
 	async #marked(change: SetChange): Promise<Answer> {
 		const node = this.#node;
 		const joining = change.to.servers.find(server => server.uuid === change.subject);
@@ -168,6 +153,21 @@ export class PeerHandler {
 				remedy: 'The change is undone; try again.',
 			});
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
+	}
+
+	/** The brick directory that takes part in the change. */
+	#directoryServed({to}: SetChange): string {
+		const node = this.#node;
+		const directory = node.state?.brick?.directory;
+		if (directory === undefined || !exportsNow(node, to)) throw noBrick();
+		return directory;
+	}
+
+	/** Does not wait for a turn of this node, which may itself be settling this change and waiting for the node that asks. */
+	async #answer(change: SetChange, ask: Ask): Promise<Answer> {
+		const answer = this.#node.vote(change, ask);
+		if (answer.kind === 'yes') await fence(this.#node);
+		return answer;
 	}
 
 	async adopt({set}: Request): Promise<Record<string, never>> {
