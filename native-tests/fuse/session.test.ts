@@ -8,7 +8,7 @@ import {exitCodes, isMounted, withMount} from '../support/memory-mount.ts';
 import {CELL} from '../support/memory-state.ts';
 
 test.serial('serves files, and shows its name in the mount table', async t => {
-	await withMount(t, {}, async ({mountpoint, session, problems, cells}) => {
+	await withMount(t, {}, async ({mountpoint, session, problems}) => {
 		const line = fs
 			.readFileSync('/proc/mounts', 'utf8')
 			.split('\n')
@@ -27,7 +27,6 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 		const statfs = await run('stat', ['-f', '-c', '%b %f %a %c %d %l', mountpoint]);
 		t.is(statfs.stdout, `${2 ** 40} 5 4 3 2 255\n`);
 		t.true(session.stats().requests > 10);
-		await eventually('each reply is reported', () => cells[CELL.replied]! >= session.stats().requests);
 		t.deepEqual(problems, []);
 	});
 });

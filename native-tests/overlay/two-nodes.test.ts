@@ -8,6 +8,7 @@ import {
 	checkBackups,
 	checkExclusion,
 	checkHolders,
+	checkMisled,
 	checkNewest,
 	checkOneWinner,
 	checkReplaced,
@@ -77,6 +78,13 @@ overGluster('a directory that the other node waits for is made without an error'
 overGluster('who gets a lock finds the newest under each name', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkNewest(t, one, two, 15));
 });
+
+overGluster(
+	'a name does not lead to a file that has left it and is known in another way',
+	async (t, sides) => {
+		await withTwoNodes(t, sides, async (one, two) => checkMisled(t, one, two, 2));
+	},
+);
 
 overGluster(
 	'a file that the other node has just renamed is not emptied under its former name',

@@ -145,7 +145,6 @@ const ops: FilesystemOps = {
 	getlk: unsupported,
 	// Somebody else has them all.
 	setlk: () => -ERRNO.EAGAIN,
-	replied: () => void Atomics.add(cells, CELL.replied, 1),
 	undo: () => void Atomics.add(cells, CELL.undone, 1),
 };
 

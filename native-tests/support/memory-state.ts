@@ -16,8 +16,6 @@ export const CELL = {
 	undone: 8,
 	/** Whether `appearing` exists. */
 	appearing: 9,
-	/** How often `replied` was called. */
-	replied: 10,
 } as const;
 const CELLS = 16;
 export const DATA_CAPACITY = 4 << 20;

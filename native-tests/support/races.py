@@ -19,7 +19,9 @@ races.py awaited DIRECTORY OTHER ROUNDS
     Makes new directories in DIRECTORY while each is looked for through OTHER without a pause. Prints the errors of mkdir: [].
 races.py newest DIRECTORY OTHER ROUNDS
     Reads names in DIRECTORY, gives them to something else through OTHER, another node's way to the same directory, gets a lock in
-    DIRECTORY and reads them again. Prints how often that was not the newest: {"flock": 0, "mkdir": 0}.
+    DIRECTORY and reads them again. Prints how often that was not the newest: {"flock": 0, "mkdir": 0, "made here": 0}.
+races.py misled DIRECTORY OTHER ROUNDS
+    As `newest`, while DIRECTORY knows the former file in another way, too. Prints the cases in which a name led to that one: [].
 races.py backup DIRECTORY OTHER ROUNDS
     Reads a file in DIRECTORY, has it renamed through OTHER, and writes to its former name at once, as `echo x > NAME` does. Prints how
     often that emptied the renamed file: {"emptied": 0}.
@@ -265,6 +267,80 @@ def newest(directory, other, rounds):
     print(json.dumps(missed))
 
 
+def misled(directory, other, rounds):
+    def write(path, text):
+        with open(path, 'w') as file:
+            file.write(text)
+
+    def read(path):
+        with open(path) as file:
+            return file.read()
+
+    def lock():
+        with open(f'{directory}/lock', 'w') as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+
+    def renamed(look):
+        def case(here, there):
+            write(f'{there}/f', 'old')
+            os.mkdir(f'{there}/old')
+            read(f'{here}/f')
+            os.rename(f'{there}/f', f'{there}/old/f')
+            write(f'{there}/f', 'new')
+            lock()
+            look(here)
+            return read(f'{here}/f') == 'new'
+
+        return case
+
+    def emptied(here, there):
+        write(f'{there}/f', 'old')
+        read(f'{here}/f')
+        os.rename(f'{there}/f', f'{there}/f.bak')
+        os.stat(f'{here}/f.bak')
+        write(f'{here}/f', '')
+        lock()
+        return read(f'{here}/f.bak') == 'old'
+
+    def linked(here, there):
+        write(f'{there}/f', 'old')
+        os.link(f'{there}/f', f'{there}/second')
+        write(f'{there}/new', 'new')
+        for name in ('f', 'second'):
+            read(f'{here}/{name}')
+        os.rename(f'{there}/new', f'{there}/f')
+        lock()
+        return read(f'{here}/f') == 'new'
+
+    def open_directory(here, there):
+        for name in ('d', 'new'):
+            os.mkdir(f'{there}/{name}')
+            write(f'{there}/{name}/f', name)
+        held = os.open(f'{here}/d', os.O_RDONLY)
+        read(f'{here}/d/f')
+        os.rename(f'{there}/d', f'{there}/old')
+        os.rename(f'{there}/new', f'{there}/d')
+        lock()
+        found = read(f'{here}/d/f')
+        os.close(held)
+        return found == 'new'
+
+    cases = {
+        'the new name was looked up': renamed(lambda here: os.stat(f'{here}/old/f')),
+        'the new name was listed': renamed(lambda here: os.listdir(f'{here}/old')),
+        'the renamed file was emptied': emptied,
+        'a second name was looked up': linked,
+        'the former directory is open': open_directory,
+    }
+    wrong = set()
+    for n in range(rounds):
+        for name, case in cases.items():
+            os.mkdir(f'{other}/{name} {n}')
+            if not case(f'{directory}/{name} {n}', f'{other}/{name} {n}'):
+                wrong.add(name)
+    print(json.dumps(sorted(wrong)))
+
+
 def open_both(directory):
     # On one file each: for GlusterFS the two kinds are in each other's way.
     return [open(os.path.join(directory, f'lock-{name}'), 'a+') for name, _take in KINDS]
@@ -360,7 +436,7 @@ def main():
         'directories': directories,
         'trees': trees,
     }
-    pairs = {'awaited': awaited, 'newest': newest, 'backup': backup, 'upgrade': upgrade}
+    pairs = {'awaited': awaited, 'newest': newest, 'misled': misled, 'backup': backup, 'upgrade': upgrade}
     if kind in kinds:
         who, begin, count = rest
         kinds[kind](directory, who, float(begin), int(count))

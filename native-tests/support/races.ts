@@ -167,6 +167,16 @@ export const checkNewest = async (
 	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
 };
 
+/** A name does not lead to the file that has left it, though this node knows that file under another name or has it open. */
+export const checkMisled = async (
+	t: ExecutionContext,
+	one: Node,
+	two: Node,
+	rounds: number,
+): Promise<void> => {
+	t.deepEqual(await throughBoth('misled', one, two, rounds), []);
+};
+
 /** Who writes to a name anew does not empty the file that had it a moment before and that the other node has renamed, as a backup. */
 export const checkBackups = async (
 	t: ExecutionContext,

@@ -220,9 +220,6 @@ export interface FilesystemOps {
 	 */
 	setlk(caller: Caller, nodeid: number, lock: LockRequest): number;
 
-	/** The thread is done with a request: the kernel has taken the answer, or will never get it. */
-	replied(): void;
-
 	/**
 	 * The kernel did not take the answer, since the request was interrupted or had passed its deadline. Takes back what the answer held:
 	 * one lookup reference (`entry`), one open handle (`fh`).

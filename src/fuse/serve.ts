@@ -173,7 +173,6 @@ class ServingThread {
 	/** Runs and answers a local request. */
 	#execute(): void {
 		this.#deliver(this.#runOperation());
-		this.#ops.replied();
 	}
 
 	/** Waits for room while the queue moves: further requests stay in the kernel. One that has stopped moving refuses them. */
@@ -262,7 +261,6 @@ class ServingThread {
 		}
 		if (mayAnswer) this.#deliver(result);
 		else this.#undo(result);
-		this.#ops.replied();
 		this.#waits.ended(opcode);
 		return true;
 	}

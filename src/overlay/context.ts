@@ -1,23 +1,23 @@
 /** The parts that the operations of one thread share. */
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
+import {type StateOfFile, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {NegativeLookups} from './caches/noted-names.ts';
 import {type Bindings} from './generations/bindings.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './generations/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
 import {DentryAges} from './caches/dentry-ages.ts';
-import {type Guard} from './guard.ts';
+import {type Guard, pause} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './locks/held-locks.ts';
-import {newIdentity, readIdentity} from './tables/identity.ts';
+import {newIdentity, readIdentity, S_IFDIR, S_IFMT} from './tables/identity.ts';
 import {NAME_MAX, ROOT_NODE} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 import {type KeptPages} from './caches/kept-pages.ts';
 import {listAhead, type Listings} from './caches/listings.ts';
 import {type LateOpens} from './caches/late-opens.ts';
-import {type FormerNames} from './passthrough/former-names.ts';
+import {type RenamedAway} from './passthrough/renamed-away.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
 import {type Nodes, statAt, statDescriptor} from './nodes.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
@@ -43,7 +43,7 @@ export interface ContextParts {
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: FormerNames;
+	readonly left: RenamedAway;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	/** For `NegativeLookups`. */
@@ -54,6 +54,12 @@ export interface ContextParts {
 
 /** A lookup takes longer when the private mount's kernel has not cached the name. */
 const UNKNOWN_MS = 0.15;
+
+/** Who sets a longer `--entry-timeout` is not promised a second, and waits no longer than this for a dentry to expire. */
+const DENTRY_MAX_MS = 1000;
+/** The kernel counts a dentry's time from when it has read the reply, in ticks of up to 10 ms. */
+const DENTRY_MARGIN_MS = 50;
+const DENTRY_STEP_MS = 5;
 
 const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
 
@@ -80,7 +86,7 @@ export class Context {
 	readonly freshness: Freshness;
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
-	readonly left: FormerNames;
+	readonly left: RenamedAway;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
@@ -149,8 +155,43 @@ export class Context {
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.reuseOf(nodeid);
 		this.#dentryAges.add(nodeid, this.freshness.nowMs, asker);
+		// Of a file's names only the last one can be checked later, so the kernel must not cache any of several.
+		const entryTimeoutMs = this.freshness.isShared && this.#hasHardLinks() ? 0 : this.times.entryTimeoutMs;
 		// Not spread: V8 would build the object property by property, which took more than 2 µs of each LOOKUP.
-		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs: this.times.entryTimeoutMs};
+		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs};
+	}
+
+	/** Of the file in `statx`. */
+	#hasHardLinks(): boolean {
+		return this.statx.readUInt32LE(STATX.nlink) > 1 && !this.#isDirectory();
+	}
+
+	#isDirectory(): boolean {
+		return (this.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
+	}
+
+	/** Whether the kernel may still follow the dentry that it has got for the node, without asking. */
+	#hasDentry(nodeid: number): boolean {
+		const validMs = Math.min(this.times.entryTimeoutMs, DENTRY_MAX_MS);
+		return validMs > 0 && this.#dentryAges.ageMs(nodeid) < validMs + DENTRY_MARGIN_MS;
+	}
+
+	/** Whether the kernel may follow a dentry of the node that is older than the last lock. */
+	hasDentryFromBeforeLock(nodeid: number): boolean {
+		const toldAtMs = (this.freshness.nowMs - this.#dentryAges.ageMs(nodeid)) | 0;
+		return this.#hasDentry(nodeid) && this.freshness.lockedSince(toldAtMs);
+	}
+
+	/**
+	 * Whether another node has renamed the file in `statx` to this name, and the kernel may still follow its former name. A request names the
+	 * file, not the dentry. If the kernel got the new name now, `echo >f` would empty the file that has become `f.bak`. The kernel moves the
+	 * dentry of a directory by itself. (ADR-0040)
+	 */
+	hasFormerDentry(parent: number, name: Buffer): boolean {
+		if (!this.freshness.isShared || this.#isDirectory() || this.#hasHardLinks()) return false;
+		const nodeid = this.knownNode();
+		const place = nodeid !== 0 && this.#hasDentry(nodeid) ? this.inodes.placeOf(nodeid) : undefined;
+		return place !== undefined && (place.parent !== parent || !place.name.equals(name));
 	}
 
 	/** Answers a LOOKUP from memory if the backing lacked the name a moment ago. @returns undefined: ask the backing */
@@ -205,7 +246,11 @@ export class Context {
 		if (result < 0) return result;
 		// Before the name counts as told: other lookups of it come while this lists ahead.
 		this.lookedAt(parent, directory, sinceMs);
-		return this.entry(parent, name, asker);
+		if (!this.hasFormerDentry(parent, name)) return this.entry(parent, name, asker);
+		// In steps: the rename may be one of this node's own, which another thread is about to note.
+		const untilMs = performance.now() + DENTRY_MAX_MS + DENTRY_MARGIN_MS;
+		while (this.hasFormerDentry(parent, name) && performance.now() < untilMs) pause(DENTRY_STEP_MS);
+		return this.entryAt(directory, parent, name, asker);
 	}
 
 	/** As in `DentryAges`, for the file in `statx`. */

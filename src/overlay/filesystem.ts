@@ -61,6 +61,21 @@ export interface FilesystemOptions {
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
 }
 
+/** Requests that release something. They must do so even while all others are answered from memory. */
+const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
+const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
+
+/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage (`isLocal`). */
+const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | undefined): boolean => {
+	if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
+	if (nodeid === ROOT_NODE) {
+		if (opcode === OPCODE.GETATTR) return true;
+		if (name !== undefined && isVirtualName(nodeid, name)) return true;
+	}
+	if (ENDS.has(opcode)) return false;
+	return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
+};
+
 /** A stage answers the requests that are its business, and hands all others to the next one. */
 type Stage = (next: FilesystemOps) => FilesystemOps;
 
@@ -154,24 +169,9 @@ const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}
 	};
 };
 
-/** Requests that release something. They must do so even while all others are answered from memory. */
-const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
-const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
-
 const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): FilesystemOps => {
 	const {guard} = ctx;
 	const {inodes, handles, directories} = tables;
-
-	/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage. */
-	const isInMemory = (opcode: number, nodeid: number, name: Name | undefined): boolean => {
-		if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
-		if (nodeid === ROOT_NODE) {
-			if (opcode === OPCODE.GETATTR) return true;
-			if (name !== undefined && isVirtualName(nodeid, name)) return true;
-		}
-		if (ENDS.has(opcode)) return false;
-		return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
-	};
 
 	const forget = (nodeid: number, count: number): void => {
 		for (const freed of inodes.forget(nodeid, count)) for (const fd of directories.drop(freed)) close(fd);
@@ -192,10 +192,9 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 		...lockOperations(ctx),
 		isLocal(opcode, nodeid, _fh, name) {
 			freshness.begin();
-			guard.memoryOnly = isInMemory(opcode, nodeid, name);
+			guard.memoryOnly = isInMemory(guard, opcode, nodeid, name);
 			return guard.memoryOnly;
 		},
-		replied: () => freshness.replied(),
 		forget,
 		undo(given) {
 			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);

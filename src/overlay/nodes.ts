@@ -88,6 +88,9 @@ type Staleness = Pick<
 	'isShared' | 'mustRevalidateAttributes' | 'mustRevalidateNames' | 'dentriesMayBeStale' | 'locks'
 >;
 
+/** Of a file that has left its name and still exists. Not ESTALE, which also stands for one that is gone. */
+export const MOVED = -ERRNO.EREMCHG;
+
 export class Nodes {
 	readonly #inodes: InodeTable;
 	readonly #handles: HandleTable;
@@ -155,6 +158,7 @@ export class Nodes {
 	/**
 	 * Puts the node's attributes into `into`.
 	 * @param looked called after a lookup by name, with the directory and the time at which the lookup began, by performance.now()
+	 * @param byName whether the name counts even if the file is open: MOVED if it exists elsewhere
 	 * @returns 0 or a negative errno
 	 */
 	attributes(
@@ -162,6 +166,7 @@ export class Nodes {
 		generation: number,
 		into: Buffer,
 		looked: (parent: number, directory: number, sinceMs: number) => void,
+		byName = false,
 	): number {
 		// A directory that was removed on this node. It may still be open, or be a working directory.
 		if (this.#inodes.typeOf(nodeid) === S_IFDIR && this.#inodes.placeOf(nodeid) === undefined)
@@ -174,7 +179,9 @@ export class Nodes {
 			return this.#is(nodeid, into) ? got : -ESTALE;
 		});
 		if (result >= 0) return result;
-		return this.#withOpenFile(nodeid, generation, result, fd => this.descriptorNow(fd, into));
+		return this.#withOpenFile(nodeid, generation, result, fd =>
+			byName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into),
+		);
 	}
 
 	/** `statAt`, with attributes no older than the last lock on this node. */

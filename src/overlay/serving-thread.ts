@@ -4,6 +4,7 @@ import {Control} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
 import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
+import {ERRNO} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
 import {type ValidationMessage} from './validation/asking.ts';
 import {createFilesystem} from './filesystem.ts';
@@ -18,11 +19,11 @@ const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly f
 const control = new Control(fuse.control);
 const tables = openTables(user.state);
 // Invalidates attributes only, not pages: this never blocks.
-const dropAttributes = (nodeid: number): void => void write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
+const dropAttributes = (nodeid: number): number => write(fuse.fd, encodeInvalInode(nodeid, -1n, 0n));
 const freshness = new Freshness(user.state.freshness, {
 	isShared: () => tables.root.isFuse,
 	nodes: () => tables.inodes.nodes(),
-	drop: dropAttributes,
+	drop: nodeid => dropAttributes(nodeid) !== -ERRNO.ENOENT || !tables.inodes.isReferenced(nodeid),
 });
 const tell = (message: WorkerMessage): void => parentPort?.postMessage(message);
 let cutOffToldMs = -Infinity;

@@ -84,7 +84,6 @@ const ANSWERS: Readonly<Record<keyof FilesystemOps, () => unknown>> = {
 	copyFileRange: () => 4,
 	getlk: () => ({fh: 7, owner: 0n, start: 10n, end: (1n << 63n) - 1n, type: 1, pid: 99, flock: false}),
 	setlk: () => 0,
-	replied: () => undefined,
 	undo: () => undefined,
 };
 

@@ -50,8 +50,11 @@ export interface FreshnessParts {
 	readonly isShared: () => boolean;
 	/** All files that the kernel knows. */
 	readonly nodes: () => Iterable<number>;
-	/** Makes the kernel drop a file's attributes, also those of an answer under way; never blocks. */
-	readonly drop: (nodeid: number) => void;
+	/**
+	 * Makes the kernel drop a file's attributes, also those of an answer under way; never blocks.
+	 * @returns false when that came too early: the kernel does not know the file, but is about to
+	 */
+	readonly drop: (nodeid: number) => boolean;
 }
 
 /** One thread's view. */
@@ -62,8 +65,8 @@ export class Freshness {
 	readonly #now: () => number;
 	#epoch = 0;
 	#namesEpoch = 0;
-	/** The nodes whose attributes the kernel may cache from the reply that this thread is making. */
-	readonly #inReply: number[] = [];
+	/** The node that this thread's request has told last; 0: none. */
+	#inReply = 0;
 
 	/** @param buffer of `createFreshnessCells`. @param now in ms, as a 32-bit number that may wrap */
 	constructor(buffer: SharedArrayBuffer, parts: FreshnessParts, now: () => number = steadyMs) {
@@ -77,6 +80,7 @@ export class Freshness {
 	begin(): void {
 		this.#epoch = this.locks;
 		this.#namesEpoch = this.namesEpoch;
+		this.#inReply = 0;
 	}
 
 	/** Changes whenever a name that was absent may exist: after a lock on this node, and after a name was made. */
@@ -147,20 +151,9 @@ export class Freshness {
 	told(nodeid: number): boolean {
 		if (!this.#parts.isShared()) return true;
 		this.#note(nodeid);
+		this.#inReply = nodeid;
 		// A lock taken since `begin` may have missed the note.
-		if (!this.isCurrent) return false;
-		this.#inReply.push(nodeid);
-		return true;
-	}
-
-	/**
-	 * To be called when the kernel has the reply. A lock that came after `told` has used up the notes, and could not drop the attributes of
-	 * files that the kernel did not know yet.
-	 */
-	replied(): void {
-		if (this.#inReply.length === 0) return;
-		if (!this.isCurrent) for (const nodeid of this.#inReply) this.#parts.drop(nodeid);
-		this.#inReply.length = 0;
+		return this.isCurrent;
 	}
 
 	/**
@@ -193,8 +186,8 @@ export class Freshness {
 			Atomics.store(cells, LOCKED_AT, this.#now());
 			Atomics.add(cells, EPOCH, 1);
 			this.#dropNoted();
-			// The kernel gets these only after the drop, as with the reply to a mkdir. The next lock must find them.
-			for (const nodeid of this.#inReply) this.#note(nodeid);
+			// The kernel gets these attributes only after the drop, as with the reply to a link. The next lock must find the note.
+			if (this.#inReply !== 0) this.#note(this.#inReply);
 			if (Atomics.exchange(cells, WAS_ABSENT, 0) === 0) return;
 			const leftMs = ABSENT_MS + ABSENT_MARGIN_MS - msSince(Atomics.load(cells, ABSENT_AT), this.#now());
 			if (leftMs > 0) Atomics.wait(cells, NEVER, 0, Math.min(leftMs, ABSENT_MS + ABSENT_MARGIN_MS));
@@ -213,10 +206,15 @@ export class Freshness {
 		const isWhole = (): boolean => (Atomics.load(cells, NOTED) - from) >>> 0 <= NOTES;
 		if (isWhole())
 			for (let at = from; at !== to; at = (at + 1) | 0)
-				this.#parts.drop(Atomics.load(cells, HEADER + (at & (NOTES - 1))));
+				this.#drop(Atomics.load(cells, HEADER + (at & (NOTES - 1))));
 		// New notes may have overwritten some of those.
-		if (!isWhole()) for (const nodeid of this.#parts.nodes()) this.#parts.drop(nodeid);
+		if (!isWhole()) for (const nodeid of this.#parts.nodes()) this.#drop(nodeid);
 		Atomics.store(cells, DROPPED, to);
+	}
+
+	/** A drop that comes too early is left to the next lock. */
+	#drop(nodeid: number): void {
+		if (!this.#parts.drop(nodeid)) this.#note(nodeid);
 	}
 
 	#lockedWithin(ms: number): boolean {

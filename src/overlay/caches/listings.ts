@@ -22,6 +22,8 @@ const AHEAD_LOW = 5;
 const AHEAD_HIGH = 6;
 /** When the count of lookups without a listing began. */
 const COUNTED_SINCE = 7;
+/** Behind the slots: a count of passes for each handle; a power of two. Two handles with the same one only make listings slower. */
+const PASSES = 256;
 
 /** After this many files that are looked up one by one, the next ones are listed ahead. */
 const MANY = 8;
@@ -34,7 +36,7 @@ const TOGETHER_MS = 100;
 const AHEAD_MS = 80;
 
 export const createListingCells = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(SLOTS * WORDS * Int32Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer((SLOTS * WORDS + PASSES) * Int32Array.BYTES_PER_ELEMENT);
 
 /** One thread's view. Without a lock: a race between two threads costs a listing. */
 export class Listings {
@@ -62,6 +64,14 @@ export class Listings {
 		cells[at + AHEAD_HIGH] = 0;
 		// Half of the time: the program needs the rest to use them.
 		return cells[at + WANTED] === 0 || msSince(cells[at + TOLD_AT]!, now) < attrTimeoutMs / 2;
+	}
+
+	/**
+	 * A number that changes when a listing begins anew, as after rewinddir(3). What any thread has read ahead before is out of date then.
+	 * @param begins whether it does so now
+	 */
+	passOf(fh: number, begins: boolean): number {
+		return Atomics.add(this.#cells, SLOTS * WORDS + (fh & (PASSES - 1)), Number(begins)) + Number(begins);
 	}
 
 	/** The kernel asks for entries. @param first from the beginning: then the kernel asks for attributes, wanted or not */

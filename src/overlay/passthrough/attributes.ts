@@ -21,7 +21,7 @@ import {notReady} from '../generations/bindings.ts';
 import {isLost, repeatable} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {pathOfDescriptor, reopen, statDescriptor, statKept} from '../nodes.ts';
+import {MOVED, pathOfDescriptor, reopen, statDescriptor, statKept} from '../nodes.ts';
 import {dropSetIds} from './set-ids.ts';
 
 // Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).
@@ -162,11 +162,15 @@ export const attributeOperations = (
 				ctx.root.read(ctx.statx);
 				return ctx.attrReply(nodeid);
 			}
+			// After a lock a path must not lead into a directory that has moved, though some process has it open. (P10)
+			const byName = inodes.typeOf(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
-					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked))
+					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked, byName))
 					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
 			);
+			// The kernel then walks the path again.
+			if (result === MOVED) return -ERRNO.ESTALE;
 			const isRemovedButOpen =
 				result === -ERRNO.ESTALE &&
 				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));

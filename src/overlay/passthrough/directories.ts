@@ -31,6 +31,8 @@ interface Chunk {
 	fh: number;
 	/** The handle's descriptor, which is another one on another mount. */
 	fd: number;
+	/** As `Listings.passOf`. */
+	pass: number;
 	/** The cookie of the next READDIR if the kernel goes on in order, and the offset of that entry in `data`. */
 	cookie: bigint;
 	at: number;
@@ -40,10 +42,13 @@ interface Chunk {
 	readAtMs: number;
 }
 
+/** One pass through an open directory. */
+type Pass = Pick<Chunk, 'fh' | 'fd' | 'pass'>;
+
 const newChunk = (): Chunk => {
 	const data = Buffer.alloc(CHUNK_BYTES);
 	const words = new Uint32Array(data.buffer, data.byteOffset, CHUNK_BYTES / Uint32Array.BYTES_PER_ELEMENT);
-	return {fh: 0, fd: -1, cookie: 0n, at: 0, data, words, size: 0, readAtMs: 0};
+	return {fh: 0, fd: -1, pass: 0, cookie: 0n, at: 0, data, words, size: 0, readAtMs: 0};
 };
 
 /** The directory that is listed. */
@@ -63,15 +68,21 @@ class Chunks {
 	#next = 0;
 
 	/** @returns a chunk positioned at that cookie, with size 0 at the end of the directory; or a negative errno */
-	at(fh: number, fd: number, cookie: bigint, maxAgeMs: number): Chunk | number {
+	at({fh, fd, pass}: Pass, cookie: bigint, maxAgeMs: number): Chunk | number {
 		const now = performance.now();
 		// Cookie 0 is a new listing or rewinddir(3), which must see the directory as it is.
 		if (cookie !== 0n)
 			for (const chunk of this.#chunks)
-				if (chunk.fh === fh && chunk.fd === fd && chunk.cookie === cookie && now - chunk.readAtMs < maxAgeMs)
+				if (
+					chunk.fh === fh &&
+					chunk.fd === fd &&
+					chunk.pass === pass &&
+					chunk.cookie === cookie &&
+					now - chunk.readAtMs < maxAgeMs
+				)
 					// An empty chunk is the end of the directory, which the kernel asks for once more after the last names.
 					if (chunk.at < chunk.size || chunk.size === 0) return chunk;
-		return this.#read(fh, fd, cookie);
+		return this.#read({fh, fd, pass}, cookie);
 	}
 
 	/** Drops the chunks of a closed handle, whose number may be used again. */
@@ -79,7 +90,7 @@ class Chunks {
 		for (const chunk of this.#chunks) if (chunk.fh === fh) chunk.fh = 0;
 	}
 
-	#read(fh: number, fd: number, cookie: bigint): Chunk | number {
+	#read({fh, fd, pass}: Pass, cookie: bigint): Chunk | number {
 		const at = lseek(fd, cookie, SEEK_SET);
 		if (at < 0n) return Number(at);
 		const chunk = (this.#chunks[this.#next] ??= newChunk());
@@ -87,6 +98,7 @@ class Chunks {
 		const size = getdents64(fd, chunk.data);
 		chunk.fh = size < 0 ? 0 : fh;
 		chunk.fd = fd;
+		chunk.pass = pass;
 		chunk.size = Math.max(0, size);
 		chunk.readAtMs = performance.now();
 		chunk.cookie = cookie;
@@ -100,10 +112,11 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	const chunks = new Chunks();
 	const names = new ListedNames(handles);
 
-	/** @returns the entry with a lookup reference; undefined for `.` and `..`, or when the name was removed meanwhile */
+	/** @returns the entry with a lookup reference; undefined for `.` and `..`, a name that was removed meanwhile, and one that has to wait */
 	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
-		if (isDots(name)) return undefined;
-		const entry = ctx.entryAt(fd, nodeid, name, asker);
+		if (isDots(name) || nodes.nameNow(fd, nodeid, name, ctx.statx) < 0) return undefined;
+		if (ctx.hasFormerDentry(nodeid, name)) return undefined;
+		const entry = ctx.entry(nodeid, name, asker);
 		return typeof entry === 'number' ? undefined : entry;
 	};
 
@@ -209,8 +222,9 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 					if (from === undefined) return -ERRNO.ESTALE;
 					// The kernel must not keep a listing with positions of two mounts.
 					if (names.hasMoved) ctx.kept.forget(nodeid);
+					const pass = {fh, fd, pass: listings.passOf(fh, offset === 0n)};
 					for (let cookie = from; ;) {
-						const chunk = chunks.at(fh, fd, cookie, maxAgeMs);
+						const chunk = chunks.at(pass, cookie, maxAgeMs);
 						const isMore = typeof chunk !== 'number' && chunk.size > 0;
 						if (isMore && giveChunk(chunk, {fd, nodeid, asker: pid}, sink, attributes)) {
 							({cookie} = chunk);

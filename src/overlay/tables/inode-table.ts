@@ -134,6 +134,12 @@ export class InodeTable {
 		);
 	}
 
+	/** Whether the kernel has a lookup reference on the node, or is about to get one. */
+	isReferenced(nodeid: number): boolean {
+		const at = nodeid * WORDS;
+		return this.#lock.run(() => (this.#cells[at + LOOKUPS_LOW]! | this.#cells[at + LOOKUPS_HIGH]!) !== 0);
+	}
+
 	/** Takes one more lookup reference. @returns false: the node is no longer in use */
 	referenceAgain(nodeid: number): boolean {
 		return this.#lock.run(() => {

@@ -21,7 +21,7 @@ import {createSlabBuffer} from './slab.ts';
 import {createNotedNames} from '../caches/noted-names.ts';
 import {createStagingCells, StagingTable} from '../validation/staging-table.ts';
 import {LateOpens} from '../caches/late-opens.ts';
-import {createLeftCells, FormerNames} from '../passthrough/former-names.ts';
+import {createLeftCells, RenamedAway} from '../passthrough/renamed-away.ts';
 import {createToldCells, CachedAttributes} from '../caches/memory-opens.ts';
 import {createVersionBuffers, VersionTable} from './version-table.ts';
 import {createWriteCounts, WriteCounts} from '../recorder.ts';
@@ -110,7 +110,7 @@ export interface Tables {
 	readonly listings: Listings;
 	readonly told: CachedAttributes;
 	readonly lateOpens: LateOpens;
-	readonly left: FormerNames;
+	readonly left: RenamedAway;
 	/** For `NegativeLookups`. */
 	readonly absent: SharedArrayBuffer;
 	/** For `RevalidatedNames`. */
@@ -141,7 +141,7 @@ export const openTables = (state: SharedState): Tables => {
 		listings: new Listings(state.listings),
 		told: new CachedAttributes(state.told),
 		lateOpens: new LateOpens(state),
-		left: new FormerNames(state.left, inoOf),
+		left: new RenamedAway(state.left, inoOf),
 		absent: state.absent,
 		asked: state.asked,
 		rules: new CommitRules(state.rules),

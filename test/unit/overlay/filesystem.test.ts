@@ -5,7 +5,7 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {Gate, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {createFilesystem} from '../../../src/overlay/filesystem.ts';
-import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
+import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {sentinelNode} from '../../../src/overlay/virtual/sentinels.ts';
 import {createSharedState, openTables} from '../../../src/overlay/tables/shared-state.ts';
@@ -17,8 +17,7 @@ const CALLER: Caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined
 const REASON = sentinelNode(Buffer.from('reason'))!;
 const FILE = 100;
 
-/** @param freshness default: that of a local backing */
-const setUp = (state: GateState, freshness?: Freshness) => {
+const setUp = (state: GateState) => {
 	const gate = new Gate();
 	const shared = createSharedState(gate.buffer, 64);
 	const tables = openTables(shared);
@@ -28,8 +27,7 @@ const setUp = (state: GateState, freshness?: Freshness) => {
 	const nothing = (): undefined => undefined;
 	return createFilesystem({
 		tables,
-		freshness:
-			freshness ?? new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: nothing}),
+		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: () => true}),
 		connections: shared.connections,
 		echo: shared.echo,
 		dropAttributes: nothing,
@@ -57,16 +55,4 @@ test('the virtual directory is not renamed, and no validator looks for it in the
 	const [name, other] = [cstring('.hekafs'), cstring('other')];
 	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODE, 0, name));
 	t.is(ops.rename(CALLER, ROOT_NODE, name, ROOT_NODE, other, 0), -ERRNO.EPERM);
-});
-
-test('attributes are dropped again when a lock has overtaken their reply', t => {
-	const dropped: number[] = [];
-	const parts = {isShared: () => true, nodes: () => [], drop: (nodeid: number) => void dropped.push(nodeid)};
-	const cells = createFreshnessCells();
-	const ops = setUp('open', new Freshness(cells, parts));
-	ops.isLocal(OPCODE.GETATTR, ROOT_NODE, -1, undefined);
-	ops.getattr(CALLER, ROOT_NODE, undefined);
-	new Freshness(cells, parts).invalidateAfterLock();
-	ops.replied();
-	t.deepEqual(dropped, [ROOT_NODE, ROOT_NODE]);
 });

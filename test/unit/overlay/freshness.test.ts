@@ -11,7 +11,7 @@ const setUp = (shared = true, startMs = 1000) => {
 	const parts = {
 		isShared: () => state.shared,
 		nodes: () => ALL,
-		drop: (nodeid: number) => void dropped.push(nodeid),
+		drop: (nodeid: number) => dropped.push(nodeid) > 0,
 	};
 	const buffer = createFreshnessCells();
 	/** Another thread's view. */
@@ -24,7 +24,7 @@ test('a lock drops what was told since the lock before', t => {
 	freshness.begin();
 	t.true(freshness.told(5));
 	t.true(freshness.told(6));
-	freshness.replied();
+	freshness.begin();
 	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, 6]);
 	freshness.invalidateAfterLock();
@@ -45,16 +45,13 @@ test('attributes in the reply to a request that is a lock are dropped by the nex
 	t.deepEqual(dropped, [5]);
 });
 
-test('attributes are dropped after their reply if a lock came before it', t => {
-	const {dropped, thread, freshness} = setUp();
+test('a drop that comes before the kernel knows the file is repeated by the next lock', t => {
+	const {dropped, parts, thread, freshness} = setUp();
 	freshness.begin();
 	freshness.told(5);
-	freshness.told(6);
-	thread().invalidateAfterLock();
-	dropped.length = 0;
-	freshness.replied();
-	freshness.replied();
-	t.deepEqual(dropped, [5, 6]);
+	parts.drop = nodeid => dropped.push(nodeid) > 1;
+	for (let lock = 0; lock < 3; lock++) thread().invalidateAfterLock();
+	t.deepEqual(dropped, [5, 5]);
 });
 
 test('what was asked for before a lock is not kept, whichever thread had it', t => {
@@ -70,7 +67,7 @@ test('after too many notes all files are dropped, then notes count again', t => 
 	const {dropped, freshness} = setUp();
 	freshness.begin();
 	for (let n = 0; n <= 8192; n++) freshness.told(2);
-	freshness.replied();
+	freshness.begin();
 	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, ALL);
 	freshness.begin();
@@ -91,6 +88,7 @@ test('notes that come while others are dropped, so many that they are written ov
 			once = false;
 			for (let n = 0; n < 8192; n++) other.told(2);
 		}
+		return true;
 	};
 	freshness.invalidateAfterLock();
 	t.deepEqual(dropped, [5, ...ALL]);
@@ -189,7 +187,7 @@ test('after more notes than 31 bits count, a lock drops the attributes of all fi
 	const parts = {
 		isShared: () => true,
 		nodes: () => ALL,
-		drop: (nodeid: number) => void dropped.push(nodeid),
+		drop: (nodeid: number) => dropped.push(nodeid) > 0,
 	};
 	new Freshness(buffer, parts, () => 1000).invalidateAfterLock();
 	t.deepEqual(dropped, ALL);

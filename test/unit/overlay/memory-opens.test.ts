@@ -30,7 +30,7 @@ const setUp = ({shared = true} = {}) => {
 	const nodes = createInodeCells(256);
 	const inodes = new InodeTable({nodes, names: createSlabBuffer(4096)});
 	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
-	const parts = {isShared: () => shared, nodes: () => [], drop: () => undefined};
+	const parts = {isShared: () => shared, nodes: () => [], drop: () => true};
 	const freshness = new Freshness(createFreshnessCells(), parts, () => clock.ms | 0);
 	const [handles, kept, lateOpens] = [new HandleTable(buffers), new KeptPages(nodes), new LateOpens(buffers)];
 	const woken = {times: 0};

@@ -18,7 +18,7 @@ const setUp = (shared = true) => {
 	const clock = {ms: 5000};
 	const buffer = createFreshnessCells();
 	const cells = createNotedNames();
-	const parts = {isShared: () => shared, nodes: () => [], drop: () => undefined};
+	const parts = {isShared: () => shared, nodes: () => [], drop: () => true};
 	/** Another thread's view. */
 	const thread = (): Freshness => new Freshness(buffer, parts, () => clock.ms);
 	const freshness = thread();

@@ -4,6 +4,7 @@ import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
 import {type Caller, type DirSink} from '../../../src/fuse/filesystem.ts';
 import {type BindingParts, Bindings} from '../../../src/overlay/generations/bindings.ts';
+import {createListingCells, Listings} from '../../../src/overlay/caches/listings.ts';
 import {type Context} from '../../../src/overlay/context.ts';
 import {copyGeneration, copyOf} from '../../../src/overlay/generations/current-root.ts';
 import {copyOperations} from '../../../src/overlay/generations/copy-operations.ts';
@@ -42,7 +43,7 @@ const setUp = async (t: ExecutionContext) => {
 		...{handles, held, root},
 		nodes: {openAgain: (_nodeid: number, generation: number) => openIn(generation)},
 		guard: {read: (run: (generation: number) => unknown) => run(root.generation)},
-		listings: {listed: () => undefined},
+		listings: new Listings(createListingCells()),
 		freshness: {isShared: false},
 		kept: {forget: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
@@ -57,7 +58,7 @@ const setUp = async (t: ExecutionContext) => {
 	const copy = copyOperations(ctx, copied.view);
 	const fh = handles.open({kind: 'directory', nodeid: ROOT_NODE, fd: openIn(1), generation: 1, flags: 0});
 	/** @returns up to `max` names from that position on, and the next position; or an errno */
-	const list = (from: bigint, max: number): {names: string[]; next: bigint} | number => {
+	const list = (from: bigint, max: number, thread = mount): {names: string[]; next: bigint} | number => {
 		const names: string[] = [];
 		let next = from;
 		const add = (name: string, cookie: bigint): boolean => {
@@ -73,7 +74,7 @@ const setUp = async (t: ExecutionContext) => {
 				return add(name, records.readBigInt64LE(at + DIRENT64.offset));
 			},
 		};
-		const ops = copyOf(root.generation) === 0 ? mount : copy;
+		const ops = copyOf(root.generation) === 0 ? thread : copy;
 		const result = ops.readdir(caller, ROOT_NODE, fh, from, sink, false);
 		return result < 0 ? result : {names, next};
 	};
@@ -90,7 +91,7 @@ const setUp = async (t: ExecutionContext) => {
 			({next} = got);
 		}
 	};
-	return {root, list, listIn};
+	return {root, list, listIn, directory: mounts[0]!, otherThread: directoryOperations(ctx)};
 };
 
 for (const [where, generations] of Object.entries({
@@ -116,4 +117,13 @@ test('a listing goes on from an earlier position, and ends with an error where i
 	t.deepEqual(typeof rest === 'number' ? rest : [...first.names, ...rest.names].sort(), WHOLE);
 	root.generation = 1;
 	t.is(list(4711n, 5), -ERRNO.ESTALE);
+});
+
+test('a listing that begins anew gets nothing of what another thread had read ahead', async t => {
+	const {list, directory, otherThread} = await setUp(t);
+	list(0n, 3);
+	for (const name of NAMES.slice(10, 20)) rmSync(path.join(directory, name));
+	const first = list(0n, 3, otherThread);
+	const rest = typeof first === 'number' ? first : list(first.next, 100);
+	t.is(typeof rest === 'number' ? rest : rest.names.length, WHOLE.length - 10 - 3);
 });

@@ -44,7 +44,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	const nothing = (): undefined => undefined;
 	const ops = createFilesystem({
 		tables,
-		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: nothing}),
+		freshness: new Freshness(shared.freshness, {isShared: () => false, nodes: () => [], drop: () => true}),
 		connections: shared.connections,
 		echo: shared.echo,
 		dropAttributes: nothing,

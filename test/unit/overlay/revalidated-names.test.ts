@@ -9,7 +9,7 @@ const setUp = () => {
 	const buffer = createFreshnessCells();
 	const names = createNotedNames();
 	const thread = () => {
-		const parts = {isShared: () => true, nodes: () => [], drop: () => undefined};
+		const parts = {isShared: () => true, nodes: () => [], drop: () => true};
 		const freshness = new Freshness(buffer, parts);
 		freshness.begin();
 		return {freshness, asked: new RevalidatedNames(names, freshness)};

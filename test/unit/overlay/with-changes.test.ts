@@ -13,7 +13,7 @@ const setUp = (answer = 0) => {
 	const freshness = new Freshness(createFreshnessCells(), {
 		isShared: () => true,
 		nodes: () => [],
-		drop: () => undefined,
+		drop: () => true,
 	});
 	freshness.begin();
 	const told: string[] = [];

@@ -35,7 +35,7 @@ const wordsOf = (ino: bigint): readonly [number, number] => [
 	Number(BigInt.asIntN(32, ino >> 32n)),
 ];
 
-export class FormerNames {
+export class RenamedAway {
 	readonly #cells: Int32Array;
 	readonly #inoOf: (nodeid: number) => bigint;
 

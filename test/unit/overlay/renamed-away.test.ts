@@ -1,12 +1,12 @@
 /** Names that files have left by a rename, and what is found there afterwards. */
 import test from 'ava';
 import {type Dentry} from '../../../src/overlay/tables/inode-layout.ts';
-import {createLeftCells, FormerNames} from '../../../src/overlay/passthrough/former-names.ts';
+import {createLeftCells, RenamedAway} from '../../../src/overlay/passthrough/renamed-away.ts';
 
 /** Directories have their node number as inode number here. */
 const setUp = () => {
 	const cells = createLeftCells();
-	const make = (): FormerNames => new FormerNames(cells, nodeid => BigInt(nodeid) << 20n);
+	const make = (): RenamedAway => new RenamedAway(cells, nodeid => BigInt(nodeid) << 20n);
 	return {left: make(), other: make()};
 };
 const at = (parent: number, name: string): Dentry => ({parent, name: Buffer.from(name)});
