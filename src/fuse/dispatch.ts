@@ -265,6 +265,7 @@ export class Dispatcher {
 		this.givenHandle = -1;
 		this.givenLock = false;
 		this.directory.given.length = 0;
+		// The table `BY_NAME` below, by opcode.
 		const handler = HANDLERS[this.request.opcode];
 		if (handler === undefined) return -ERRNO.ENOSYS;
 		const result = handler(this, this.request);

@@ -139,28 +139,6 @@ const statusRoutes = ({report, metrics, page, onWatched}: RouteHandlers): readon
 	},
 ];
 
-/** Signed with the cluster's secret. */
-const peerRoutes = ({peers}: RouteHandlers): readonly Route[] => {
-	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
-		kind: 'peer',
-		path,
-		doors: BOTH,
-		handle,
-	});
-	return [
-		route(PEER_PATHS.announce, async (body, context) => peers.announce(parsePeerRequest(body), context)),
-		route(PEER_PATHS.switching, async (body, context) => peers.switching(parsePeerRequest(body), context)),
-		route(PEER_PATHS.change, async (body, context) => ({
-			...(await peers.change(parseChangeRequest(body), context)),
-		})),
-		route(PEER_PATHS.adopt, async (body, context) => peers.adopt(parsePeerRequest(body), context)),
-		route(PEER_PATHS.locks, async (body, context) => peers.locks(parsePeerRequest(body), context)),
-		route(PEER_PATHS.reach, async (body, context) => ({
-			...(await peers.reach(parseReachRequest(body), context)),
-		})),
-	];
-};
-
 type OperationRoute = Extract<Route, {kind: 'operation'}>;
 const operation = (
 	path: string,
@@ -220,6 +198,28 @@ const controlRoutes = ({control}: RouteHandlers): readonly Route[] => [
 		query: async context => await control.volfile(context),
 	},
 ];
+
+/** Signed with the cluster's secret. */
+const peerRoutes = ({peers}: RouteHandlers): readonly Route[] => {
+	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
+		kind: 'peer',
+		path,
+		doors: BOTH,
+		handle,
+	});
+	return [
+		route(PEER_PATHS.announce, async (body, context) => peers.announce(parsePeerRequest(body), context)),
+		route(PEER_PATHS.switching, async (body, context) => peers.switching(parsePeerRequest(body), context)),
+		route(PEER_PATHS.change, async (body, context) => ({
+			...(await peers.change(parseChangeRequest(body), context)),
+		})),
+		route(PEER_PATHS.adopt, async (body, context) => peers.adopt(parsePeerRequest(body), context)),
+		route(PEER_PATHS.locks, async (body, context) => peers.locks(parsePeerRequest(body), context)),
+		route(PEER_PATHS.reach, async (body, context) => ({
+			...(await peers.reach(parseReachRequest(body), context)),
+		})),
+	];
+};
 
 /** All routes of a node; one path stands once. */
 export const routeTable = (handlers: RouteHandlers): readonly Route[] => [
