@@ -82,7 +82,7 @@ overGluster('who gets a lock finds the newest under each name', async (t, sides)
 overGluster(
 	'a name does not lead to a file that has left it and is known in another way',
 	async (t, sides) => {
-		await withTwoNodes(t, sides, async (one, two) => checkMisled(t, one, two, 2));
+		await withTwoNodes(t, sides, async (one, two) => checkMisled(t, one, two, 1));
 	},
 );
 

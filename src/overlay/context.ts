@@ -48,6 +48,8 @@ export interface ContextParts {
 	readonly times: CacheTimes;
 	/** For `NegativeLookups`. */
 	readonly absent: SharedArrayBuffer;
+	/** Whether that thread repeats another node's rename, and so is about to end the former dentry. */
+	readonly isEchoingRename: (thread: number) => boolean;
 	/** The inode number in the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
@@ -57,9 +59,11 @@ const UNKNOWN_MS = 0.15;
 
 /** Who sets a longer `--entry-timeout` is not promised a second, and waits no longer than this for a dentry to expire. */
 const DENTRY_MAX_MS = 1000;
-/** The kernel counts a dentry's time from when it has read the reply, in ticks of up to 10 ms. */
-const DENTRY_MARGIN_MS = 50;
-const DENTRY_STEP_MS = 5;
+/** The kernel counts a dentry's time from when it has read the reply, and a listing may take 150 ms to make (ADR-0044). */
+const DENTRY_MARGIN_MS = 200;
+const DENTRY_STEP_MS = 20;
+/** Of a lookup, while another node renames one file after the other to the name. */
+const DENTRY_WAIT_MS = 3000;
 
 const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
 
@@ -90,6 +94,7 @@ export class Context {
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
+	readonly #isEchoingRename: ContextParts['isEchoingRename'];
 	readonly #dentryAges: DentryAges;
 	readonly #negativeLookups: NegativeLookups;
 	/** The attributes of the current answer. */
@@ -116,6 +121,7 @@ export class Context {
 		this.memoryOpens = parts.memoryOpens;
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
+		this.#isEchoingRename = parts.isEchoingRename;
 		// Where the kernel keeps no names, the private mount may still have the dentry of the last lookup.
 		this.#dentryAges = new DentryAges(
 			parts.inodeCells,
@@ -129,9 +135,13 @@ export class Context {
 		return this.guard.view().unhealed && this.nodes.isDenied(directory, parent, name, this.statx);
 	}
 
-	/** The answer with the attributes in `statx`. @param nodeid the node that they belong to */
-	attrReply(nodeid: number): AttrReply {
-		this.memoryOpens.seen(nodeid, this.statx);
+	/**
+	 * The answer with the attributes in `statx`.
+	 * @param nodeid the node that they belong to
+	 * @param byName false: they came through a handle, so the file may have left its name, and the next open has to check that
+	 */
+	attrReply(nodeid: number, byName = true): AttrReply {
+		if (byName) this.memoryOpens.seen(nodeid, this.statx);
 		if (this.freshness.isShared) this.kept.told(nodeid, this.statx);
 		return {
 			statx: this.statx,
@@ -246,11 +256,14 @@ export class Context {
 		if (result < 0) return result;
 		// Before the name counts as told: other lookups of it come while this lists ahead.
 		this.lookedAt(parent, directory, sinceMs);
-		if (!this.hasFormerDentry(parent, name)) return this.entry(parent, name, asker);
-		// In steps: the rename may be one of this node's own, which another thread is about to note.
-		const untilMs = performance.now() + DENTRY_MAX_MS + DENTRY_MARGIN_MS;
-		while (this.hasFormerDentry(parent, name) && performance.now() < untilMs) pause(DENTRY_STEP_MS);
-		return this.entryAt(directory, parent, name, asker);
+		while (this.hasFormerDentry(parent, name) && !this.#isEchoingRename(asker)) {
+			if (performance.now() - sinceMs > DENTRY_WAIT_MS) return -ERRNO.ESTALE;
+			// In steps: another file may get the name, or another thread of this node may be about to note its own rename.
+			pause(DENTRY_STEP_MS);
+			result = nodes.nameNow(directory, parent, name, statx);
+			if (result < 0) return result;
+		}
+		return this.entry(parent, name, asker);
 	}
 
 	/** As in `DentryAges`, for the file in `statx`. */

@@ -33,7 +33,7 @@ import {Sources} from './validation/sources.ts';
 import {withVersions} from './tables/version-table.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
 import {type Listeners, withChanges} from './with-changes.ts';
-import {withEcho} from './with-echo.ts';
+import {isEchoingRename, withEcho} from './with-echo.ts';
 import {withValidation} from './validation/with-validation.ts';
 
 export interface FilesystemOptions {
@@ -247,7 +247,11 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 		attrTimeoutMs,
 	});
 	const parts = {nodes, bindings, connections, guard, freshness, memoryOpens, times};
-	const ctx = new Context({...options.tables, ...parts});
+	const ctx = new Context({
+		...options.tables,
+		...parts,
+		isEchoingRename: thread => isEchoingRename(options.echo, thread),
+	});
 	const inoOf = (nodeid: number): bigint => (nodeid === ROOT_NODE ? root.ino : options.tables.inoOf(nodeid));
 	return {ctx, asked, inoOf};
 };

@@ -90,6 +90,7 @@ type Staleness = Pick<
 
 /** Of a file that has left its name and still exists. Not ESTALE, which also stands for one that is gone. */
 export const MOVED = -ERRNO.EREMCHG;
+const BY_HANDLE = 1;
 
 export class Nodes {
 	readonly #inodes: InodeTable;
@@ -137,12 +138,8 @@ export class Nodes {
 		const found = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
 			const asked = this.#ask(directory, parent, name);
 			if (asked < 0) return asked;
-			const fd = openat(directory, name, PATH_ONLY);
-			if (fd < 0) return fd;
-			const result = statDescriptor(fd, this.#statx);
-			if (result === 0 && this.#is(nodeid, this.#statx)) return {fd};
-			close(fd);
-			return result < 0 ? result : -ESTALE;
+			const fd = this.#openPath(directory, name, nodeid);
+			return fd < 0 ? fd : {fd};
 		});
 		if (typeof found === 'number')
 			return byName && this.#inodes.placeOf(nodeid) !== undefined
@@ -159,7 +156,7 @@ export class Nodes {
 	 * Puts the node's attributes into `into`.
 	 * @param looked called after a lookup by name, with the directory and the time at which the lookup began, by performance.now()
 	 * @param byName whether the name counts even if the file is open: MOVED if it exists elsewhere
-	 * @returns 0 or a negative errno
+	 * @returns 0; BY_HANDLE if the file has left its name, and is open; or a negative errno
 	 */
 	attributes(
 		nodeid: number,
@@ -180,7 +177,7 @@ export class Nodes {
 		});
 		if (result >= 0) return result;
 		return this.#withOpenFile(nodeid, generation, result, fd =>
-			byName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into),
+			byName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into) || BY_HANDLE,
 		);
 	}
 
@@ -231,17 +228,19 @@ export class Nodes {
 		const fd = this.open(nodeid, generation, flags);
 		const place = fd === -ESTALE ? this.#inodes.placeOf(nodeid) : undefined;
 		if (place === undefined) return fd;
-		const found = this.inDirectory(place.parent, generation, directory => {
+		return this.inDirectory(place.parent, generation, directory => {
 			// A private mount has cached the attributes with the names.
 			const name = findName(
 				directory,
 				each => statAt(directory, each, this.#statx, true) === 0 && this.#is(nodeid, this.#statx),
 			);
-			if (name === undefined) return -ESTALE;
-			this.#inodes.moved(nodeid, place.parent, name);
-			return 0;
+			// The table keeps the former name: the kernel may still follow it, and then must get ESTALE.
+			const found = name === undefined ? -ESTALE : this.#openPath(directory, name, nodeid);
+			if (found < 0) return fd;
+			const opened = reopen(found, flags);
+			close(found);
+			return opened;
 		});
-		return found < 0 ? fd : this.open(nodeid, generation, flags);
 	}
 
 	/**
@@ -277,6 +276,16 @@ export class Nodes {
 			if (fd >= 0) close(fd);
 			return result;
 		});
+	}
+
+	/** @returns an O_PATH descriptor; -ESTALE if the name leads to another file than the node's; another negative errno */
+	#openPath(directory: number, name: Buffer, nodeid: number): number {
+		const fd = openat(directory, name, PATH_ONLY);
+		if (fd < 0) return fd;
+		const result = statDescriptor(fd, this.#statx);
+		if (result === 0 && this.#is(nodeid, this.#statx)) return fd;
+		close(fd);
+		return result < 0 ? result : -ESTALE;
 	}
 
 	/** Makes the kernel of a private mount look the name up again. A local filesystem's names are always current. */

@@ -69,6 +69,12 @@ export const echoIn = (buffer: SharedArrayBuffer): number | undefined => {
 	return pid === NOBODY ? undefined : pid;
 };
 
+/** Whether that thread is the echo's, and looks up the new name of a renamed file. It holds the directory's lock then, and must not wait. */
+export const isEchoingRename = (buffer: SharedArrayBuffer, thread: number): boolean => {
+	const cells = new Int32Array(buffer);
+	return Atomics.load(cells, PID) === thread && ECHO_KINDS[cells[KIND]!] === 'place';
+};
+
 export interface EchoParts {
 	/** Of `createEchoCells`. */
 	readonly cells: SharedArrayBuffer;

@@ -176,13 +176,13 @@ export const attributeOperations = (
 				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));
 			// Not to be cached: the kernel would take them for those of the file that has the name now.
 			if (isRemovedButOpen) return {statx: ctx.statx, attrTimeoutMs: 0};
-			return result < 0 ? result : ctx.attrReply(nodeid);
+			return result < 0 ? result : ctx.attrReply(nodeid, fh === undefined && result === 0);
 		},
 
 		setattr(caller, nodeid, change) {
 			if (change.size !== undefined) ctx.kept.forget(nodeid);
 			const result = guard.mutate(generation => setattr(caller, nodeid, change, generation), repeatable);
-			return result < 0 ? result : ctx.attrReply(nodeid);
+			return result < 0 ? result : ctx.attrReply(nodeid, change.fh === undefined);
 		},
 
 		readlink: (_caller, nodeid, into) =>

@@ -79,7 +79,10 @@ export const fileOperations = (ctx: Context): FileOperations => {
 						if (fd < 0) return fd;
 						made = true;
 						ctx.changed(parent, directory, generation);
-						return created(fd, flags, generation, () => ctx.entry(parent, name));
+						return created(fd, flags, generation, () =>
+							// The kernel then looks the name up, which waits.
+							ctx.hasFormerDentry(parent, name) ? -ERRNO.ESTALE : ctx.entry(parent, name),
+						);
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node made the file. With it, only one caller may be told that it made the

@@ -169,6 +169,7 @@ test('open and stat never say EBADFD, which means a lost lock; GlusterFS says it
 		nodes: {openFile: () => -ERRNO.EBADFD, attributes: () => -ERRNO.EBADFD},
 		bindings: {backingFlags: (flags: number) => flags},
 		memoryOpens: {open: () => undefined},
+		inodes: {typeOf: () => 0},
 	} as unknown as Context; // These operations use no other part of the overlay before they fail.
 	for (const flags of [O.RDONLY, O.WRONLY])
 		t.is(fileOperations(ctx).open(caller, NODE, flags, false), -ERRNO.ENOTCONN);

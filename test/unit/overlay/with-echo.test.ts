@@ -7,7 +7,7 @@ import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-lay
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {createToldCells, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
-import {admitEcho, createEchoCells, withEcho} from '../../../src/overlay/with-echo.ts';
+import {admitEcho, createEchoCells, isEchoingRename, withEcho} from '../../../src/overlay/with-echo.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';
 import {cstring} from '../../../src/posix/libc.ts';
@@ -40,7 +40,7 @@ const setUp = () => {
 		if (ops.lookup(ECHO, ROOT_NODE, cstring(word)) !== -EALREADY) throw new Error('not heard');
 		return ops.lookup(ECHO, ROOT_NODE, cstring('f')) as Entry;
 	};
-	return {file, find, inodes, ops, told};
+	return {cells, file, find, inodes, ops, told};
 };
 
 test('a removed file keeps size and time stamps, so that who has it open can read on', t => {
@@ -70,4 +70,13 @@ test('who opens the file of an event finds an empty one when it is gone', t => {
 	t.is(ops.flush(WATCHER, nodeid, fh, 0n), 0);
 	t.notThrows(() => ops.release(WATCHER, nodeid, fh, undefined));
 	return undefined;
+});
+
+test('only the lookup of a rename that is being repeated need not wait for the former dentry', t => {
+	const {cells, find} = setUp();
+	find('see');
+	t.false(isEchoingRename(cells, ECHO.pid));
+	find('place');
+	t.true(isEchoingRename(cells, ECHO.pid));
+	t.false(isEchoingRename(cells, WATCHER.pid));
 });
