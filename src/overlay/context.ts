@@ -7,7 +7,7 @@ import {type Bindings} from './generations/bindings.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
 import {type CurrentRoot} from './generations/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
-import {DentryAges} from './caches/dentry-ages.ts';
+import {DENTRY_MARGIN_MS, DENTRY_MAX_MS, DentryAges} from './caches/dentry-ages.ts';
 import {type Guard, pause} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './locks/held-locks.ts';
@@ -57,10 +57,6 @@ export interface ContextParts {
 /** A lookup takes longer when the private mount's kernel has not cached the name. */
 const UNKNOWN_MS = 0.15;
 
-/** Who sets a longer `--entry-timeout` is not promised a second, and waits no longer than this for a dentry to expire. */
-const DENTRY_MAX_MS = 1000;
-/** The kernel counts a dentry's time from when it has read the reply, and a listing may take 150 ms to make (ADR-0044). */
-const DENTRY_MARGIN_MS = 200;
 const DENTRY_STEP_MS = 20;
 /** Of a lookup, while another node renames one file after the other to the name. */
 const DENTRY_WAIT_MS = 3000;
@@ -183,12 +179,12 @@ export class Context {
 	/** Whether the kernel may still follow the dentry that it has got for the node, without asking. */
 	#hasDentry(nodeid: number): boolean {
 		const validMs = Math.min(this.times.entryTimeoutMs, DENTRY_MAX_MS);
-		return validMs > 0 && this.#dentryAges.ageMs(nodeid) < validMs + DENTRY_MARGIN_MS;
+		return validMs > 0 && this.inodes.toldMsAgo(nodeid) < validMs + DENTRY_MARGIN_MS;
 	}
 
 	/** Whether the kernel may follow a dentry of the node that is older than the last lock. */
 	hasDentryFromBeforeLock(nodeid: number): boolean {
-		const toldAtMs = (this.freshness.nowMs - this.#dentryAges.ageMs(nodeid)) | 0;
+		const toldAtMs = (this.freshness.nowMs - this.inodes.toldMsAgo(nodeid)) | 0;
 		return this.#hasDentry(nodeid) && this.freshness.lockedSince(toldAtMs);
 	}
 
@@ -275,7 +271,7 @@ export class Context {
 
 	/** When the kernel last got a name of the file, as Date.now(). */
 	toldAtMs(nodeid: number): number {
-		return Date.now() - this.#dentryAges.ageMs(nodeid);
+		return Date.now() - this.inodes.toldMsAgo(nodeid);
 	}
 
 	/** Node of the file whose attributes are in `statx`; 0: the kernel doesn't know the file. */

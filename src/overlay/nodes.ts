@@ -5,6 +5,7 @@ import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
+import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
 import {type RevalidatedNames} from './caches/noted-names.ts';
 import {type DirectoryCache, type DirectoryKey, type PinnedDirectory} from './caches/directory-cache.ts';
 import {type Freshness} from './caches/freshness.ts';
@@ -234,9 +235,12 @@ export class Nodes {
 				directory,
 				each => statAt(directory, each, this.#statx, true) === 0 && this.#is(nodeid, this.#statx),
 			);
-			// The table keeps the former name: the kernel may still follow it, and then must get ESTALE.
-			const found = name === undefined ? -ESTALE : this.#openPath(directory, name, nodeid);
-			if (found < 0) return fd;
+			if (name === undefined) return -ESTALE;
+			const found = this.#openPath(directory, name, nodeid);
+			if (found < 0) return found === -ENOENT ? -ESTALE : found;
+			// While the kernel may follow the former name the table keeps it, so that a request by that name gets ESTALE.
+			if (this.#inodes.toldMsAgo(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
+				this.#inodes.moved(nodeid, place.parent, name);
 			const opened = reopen(found, flags);
 			close(found);
 			return opened;

@@ -11,6 +11,11 @@ import {ASKER_MASK, ASKER_SHIFT, FLAGS, TOLD_AT, WORDS} from '../tables/inode-la
  */
 export const TOGETHER_MS = 20;
 
+/** Who sets a longer `--entry-timeout` is not promised a second, and waits no longer than this for a dentry to expire. */
+export const DENTRY_MAX_MS = 1000;
+/** The kernel counts a dentry's time from when it has read the reply, and a listing may take 150 ms to make (ADR-0044). */
+export const DENTRY_MARGIN_MS = 200;
+
 /** Never 0. Two threads with the same one are taken for one, which costs a question. */
 const tagOf = (thread: number): number => (1 + (thread % (ASKER_MASK >>> ASKER_SHIFT))) << ASKER_SHIFT;
 
@@ -34,11 +39,6 @@ export class DentryAges {
 		if (tag !== 0) Atomics.and(cells, at + FLAGS, ~ASKER_MASK);
 		if (thread !== undefined && ageMs >= this.#validMs) Atomics.or(cells, at + FLAGS, tagOf(thread));
 		cells[at + TOLD_AT] = nowMs;
-	}
-
-	/** How long ago the kernel last got a name of the file, in ms. */
-	ageMs(nodeid: number): number {
-		return msSince(this.#cells[nodeid * WORDS + TOLD_AT]!);
 	}
 
 	/** Whether that thread looks a name of the file up although the kernel had a valid dentry. */

@@ -12,6 +12,7 @@ import {notReady} from '../generations/bindings.ts';
 import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
+import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 import {reopen, statDescriptor} from '../nodes.ts';
@@ -74,15 +75,12 @@ export const fileOperations = (ctx: Context): FileOperations => {
 						if (!made && ctx.isDenied(directory, parent, name)) return -ERRNO.ENOTCONN;
 						tried = true;
 						const fd = made
-							? openFound(caller, directory, name, bindings.backingFlags(flags))
-							: createFile(caller, directory, name, flags, mode);
+							? openFound(caller, directory, {parent, name}, bindings.backingFlags(flags))
+							: createFile(caller, directory, {parent, name}, flags, mode);
 						if (fd < 0) return fd;
 						made = true;
 						ctx.changed(parent, directory, generation);
-						return created(fd, flags, generation, () =>
-							// The kernel then looks the name up, which waits.
-							ctx.hasFormerDentry(parent, name) ? -ERRNO.ESTALE : ctx.entry(parent, name),
-						);
+						return created(fd, flags, generation, () => ctx.entry(parent, name));
 					}),
 				generation =>
 					// Without O_EXCL it does not matter which node made the file. With it, only one caller may be told that it made the
@@ -136,17 +134,17 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	const createFile = (
 		caller: Caller,
 		directory: number,
-		name: Buffer,
+		place: Dentry,
 		flags: number,
 		mode: number,
 	): number => {
 		const openFlags = bindings.backingFlags(flags);
 		for (let tries = 0; tries < TRIES; tries++) {
 			const fd = asCaller(caller, directory, () =>
-				openat(directory, name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
+				openat(directory, place.name, openFlags | O.CREAT | O.EXCL | O.NOFOLLOW | O.CLOEXEC, mode & 0o7777),
 			);
 			if (fd !== -ERRNO.EEXIST || (flags & O.EXCL) !== 0) return fd;
-			const found = openFound(caller, directory, name, openFlags | (flags & O.TRUNC));
+			const found = openFound(caller, directory, place, openFlags | (flags & O.TRUNC));
 			if (found !== -ERRNO.ENOENT) return found;
 		}
 		return -ERRNO.ESTALE;
@@ -157,14 +155,15 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	 * believes to be new, so open(2) runs with the caller's ids. Where that gives EACCES, the answer is ESTALE: the kernel looks the name up
 	 * again and checks the permissions itself.
 	 */
-	const openFound = (caller: Caller, directory: number, name: Buffer, flags: number): number => {
+	const openFound = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		if (found < 0) return found;
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
-		// Not a regular file: after ESTALE the kernel looks the name up again and treats it as what it is.
+		// After ESTALE the kernel looks the name up again. It then treats another type as what it is, and the lookup waits for a former dentry.
+		const mayOpen = result === 0 && isFile && !ctx.hasFormerDentry(parent, name);
 		const fd =
-			result < 0 ? result : isFile ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
+			result < 0 ? result : mayOpen ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
 		close(found);
 		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
 	};

@@ -134,6 +134,11 @@ export class InodeTable {
 		);
 	}
 
+	/** How long ago the kernel last got a name of the file, in ms (dentry-ages.ts). */
+	toldMsAgo(nodeid: number): number {
+		return msSince(this.#cells[nodeid * WORDS + TOLD_AT]!);
+	}
+
 	/** Whether the kernel has a lookup reference on the node, or is about to get one. */
 	isReferenced(nodeid: number): boolean {
 		const at = nodeid * WORDS;

@@ -63,7 +63,7 @@ test('a file that another node has renamed stays open when the mount is replaced
 	t.is(writeIn(2, 'b'), 1);
 	t.is(fs.readFileSync(`${path}.1`, 'utf8'), 'b');
 	t.is(fs.readFileSync(path, 'utf8'), 'new');
-	t.is(placeOf(), 'x.log', 'the kernel may still follow the former name');
+	t.is(placeOf(), 'x.log.1');
 });
 
 test('a file that another node has removed is not mistaken for the one that has its name now', t => {
