@@ -184,8 +184,8 @@ export class Context {
 
 	/** Whether the kernel may follow a dentry of the node that is older than the last lock. */
 	hasDentryFromBeforeLock(nodeid: number): boolean {
-		const toldAtMs = (this.freshness.nowMs - this.inodes.toldMsAgo(nodeid)) | 0;
-		return this.#hasDentry(nodeid) && this.freshness.lockedSince(toldAtMs);
+		const steadyToldMs = (this.freshness.nowMs - this.inodes.toldMsAgo(nodeid)) | 0;
+		return this.#hasDentry(nodeid) && this.freshness.lockedSince(steadyToldMs);
 	}
 
 	/**

@@ -156,7 +156,7 @@ export class Nodes {
 	/**
 	 * Puts the node's attributes into `into`.
 	 * @param looked called after a lookup by name, with the directory and the time at which the lookup began, by performance.now()
-	 * @param byName whether the name counts even if the file is open: MOVED if it exists elsewhere
+	 * @param mustHaveName whether the name counts even if the file is open: MOVED if it exists elsewhere
 	 * @returns 0; BY_HANDLE if the file has left its name, and is open; or a negative errno
 	 */
 	attributes(
@@ -164,7 +164,7 @@ export class Nodes {
 		generation: number,
 		into: Buffer,
 		looked: (parent: number, directory: number, sinceMs: number) => void,
-		byName = false,
+		mustHaveName = false,
 	): number {
 		// A directory that was removed on this node. It may still be open, or be a working directory.
 		if (this.#inodes.typeOf(nodeid) === S_IFDIR && this.#inodes.placeOf(nodeid) === undefined)
@@ -178,7 +178,7 @@ export class Nodes {
 		});
 		if (result >= 0) return result;
 		return this.#withOpenFile(nodeid, generation, result, fd =>
-			byName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into) || BY_HANDLE,
+			mustHaveName ? statDescriptor(fd, into, true) || MOVED : this.descriptorNow(fd, into) || BY_HANDLE,
 		);
 	}
 

@@ -163,10 +163,10 @@ export const attributeOperations = (
 				return ctx.attrReply(nodeid);
 			}
 			// After a lock a path must not lead into a directory that has moved, though some process has it open. (P10)
-			const byName = inodes.typeOf(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
+			const mustHaveName = inodes.typeOf(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
-					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked, byName))
+					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked, mustHaveName))
 					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
 			);
 			// The kernel then walks the path again.
