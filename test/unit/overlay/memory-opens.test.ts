@@ -139,14 +139,13 @@ test('who has a file open that is gone hears what it was last', t => {
 test('the kernel may not cache the last attributes of a file that another node has removed', t => {
 	const {file, open, opens, read, scratch} = setUp();
 	read();
-	// All that GETATTR uses when the backing no longer has the file.
 	const ctx = {
 		guard: {read: () => -ERRNO.ESTALE},
 		inodes: {typeOf: () => S_IFREG},
 		memoryOpens: opens,
 		statx: scratch,
 		times: {attrTimeoutMs: KEPT_MS},
-	} as unknown as Context;
+	} as unknown as Context; // GETATTR uses no other part of the overlay when the backing no longer has the file.
 	const caller = {unique: 1n, uid: 0, gid: 0, pid: 1, suppGroup: undefined};
 	t.deepEqual(attributeOperations(ctx).getattr(caller, file, open()), {statx: scratch, attrTimeoutMs: 0});
 });
