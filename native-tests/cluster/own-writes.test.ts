@@ -6,6 +6,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 /** What was acknowledged so long before the loss is in the copy: twice what is promised, for machines that are slow. */
 const LAG_MAX_MS = 2000;
+const COPIED = '/var/lib/hekafs/copy/tree';
 const FILES = ['a', 'b', 'c', 'd', 'e'];
 
 /** Writes numbers until it is refused, each over the one before (an emptied file would be an acknowledged state, too), and notes when each was acknowledged. */
@@ -48,8 +49,20 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 	// What this node has read is not to be older when it is read again, and looks at the whole tree are 2 s apart.
 	await h2.shell(`echo read >${ROOT}/n`);
 	await h1.shell(`cd ${ROOT}; until grep -q read n; do sleep 0.05; done; sleep 0.5`);
-	crash(h2);
-	await untilCopyServes(h1);
+	// The follower can't copy these, as if the quorum went in the moment after they were made.
+	await h1.run(['chattr', '+i', `${COPIED}/d`]);
+	try {
+		await h1.shell(`cd ${ROOT}/d; echo >made; echo >new; mv new renamed; ln made linked`);
+		crash(h2);
+		await untilCopyServes(h1);
+	} finally {
+		await h1.run(['chattr', '-i', `${COPIED}/d`]);
+	}
+	const complaint = async (name: string): Promise<string> =>
+		h1.shell(`cd ${ROOT}/d; mv -T ${name} a 2>&1 | sed 's/.*: //'`);
+	for (const name of ['made', 'renamed', 'linked'])
+		t.is(await complaint(name), 'Read-only file system\n', name);
+	for (const name of ['new', 'never']) t.is(await complaint(name), 'No such file or directory\n', name);
 	t.is(await h1.shell(`cd ${ROOT}/d; cat ${FILES.join(' ')}`), FILES.map(file => `own-${file}\n`).join(''));
 	t.is(await h1.readFile(`${ROOT}/n`), 'read\n');
 

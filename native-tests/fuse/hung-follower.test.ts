@@ -22,6 +22,7 @@ test.serial('a call that hangs in a mount keeps nobody from following the next o
 			limitBytes: 1 << 20,
 			lookEveryMs: 1000,
 			ring: createChangedRing(),
+			isHealed: () => true,
 			onProblem: problem => t.fail(problem),
 		});
 		try {

@@ -22,7 +22,7 @@ nativeTest(['root'], 'after a power cut each file of the copy is an old or a new
 	const replace = (name: string, version: number): void => {
 		copy.write(`${name}.new`, `${name} ${version}`);
 		fs.renameSync(copy.at(`${name}.new`), copy.at(name));
-		copy.ring.noteName(Buffer.from(name), true);
+		copy.ring.noteName(Buffer.from(name), {isRenamed: true});
 	};
 	for (const name of NAMES) replace(name, 1);
 	await shell(`truncate -s 64M "$1"; mkfs.ext4 -q "$1"; mkdir "$2"; ${MOUNT}`);

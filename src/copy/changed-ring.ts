@@ -5,12 +5,15 @@
 
 /** Counts all changes; the follower waits on it. */
 const HEAD = 0;
+/** The place up to which all changes are in the copy. */
+const TAKEN = 1;
 const HEADER_WORDS = 4;
 const ENTRIES = 2048;
-/** Sequence, length of the path, whether it is a rename's, inode number of the file, the path's bytes. */
+/** Sequence, length of the path, whether it is a rename's, whether the name was made, inode number of the file, the path's bytes. */
 const ENTRY_BYTES = 384;
 const LENGTH = 4;
 const RENAMED = 6;
+const MADE = 7;
 const FILE = 8;
 const PATH = 16;
 const NO_PATH = 0xffff;
@@ -22,7 +25,11 @@ export interface ChangedFile {
 	readonly file: bigint;
 	/** Whether a rename has changed the name: if it is a directory's, changes below it were reported by other paths. */
 	readonly isRenamed: boolean;
+	/** Whether a user of this node has made the name, renamed a file to it, or linked its file. */
+	readonly isMade: boolean;
 }
+
+export type NameChange = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
 
 export const createChangedRing = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_WORDS * 4 + ENTRIES * ENTRY_BYTES);
@@ -40,16 +47,16 @@ export class ChangedRing {
 	}
 
 	/** Something was changed, made or removed at a path from the root; null: somewhere. Any thread; never waits. */
-	noteName(path: Uint8Array | null, isRenamed = false): void {
-		this.#note(0n, path, isRenamed);
+	noteName(path: Uint8Array | null, {isRenamed = false, isMade = false}: NameChange = {}): void {
+		this.#note(0n, path, isRenamed, isMade);
 	}
 
 	/** A file was changed. Any thread; never waits. @param path where it was last seen; null: it has lost that name, or may soon */
 	noteFile(file: bigint, path: Uint8Array | null): void {
-		this.#note(file, path, false);
+		this.#note(file, path, false, false);
 	}
 
-	#note(file: bigint, path: Uint8Array | null, isRenamed: boolean): void {
+	#note(file: bigint, path: Uint8Array | null, isRenamed: boolean, isMade: boolean): void {
 		if (path !== null && path.length > ENTRY_BYTES - PATH) {
 			this.noteName(null);
 			return;
@@ -61,9 +68,24 @@ export class ChangedRing {
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
 		this.#bytes[at + RENAMED] = Number(isRenamed);
+		this.#bytes[at + MADE] = Number(isMade);
 		if (path !== null) this.#bytes.set(path, at + PATH);
 		Atomics.store(this.#words, at / 4, (place + 1) | 0);
 		Atomics.notify(this.#words, HEAD);
+	}
+
+	/** Whether a user of this node has made the name, and the follower has yet to copy it. Only the reports still in the ring count. */
+	isAwaited(path: Buffer): boolean {
+		const sought = path.toString('latin1');
+		const {head} = this;
+		const count = Math.min((head - Atomics.load(this.#words, TAKEN)) >>> 0, ENTRIES);
+		const {changes = []} = this.takeFrom((head - count) | 0) ?? {};
+		return changes.findLast(each => each.file === 0n && each.path === sought)?.isMade === true;
+	}
+
+	/** Follower: all changes up to that place are in the copy. */
+	copiedUpTo(place: number): void {
+		Atomics.store(this.#words, TAKEN, place);
 	}
 
 	get head(): number {
@@ -76,7 +98,7 @@ export class ChangedRing {
 	}
 
 	/**
-	 * Follower: the entries from a place on, up to the first one that is still being written.
+	 * The entries from a place on, up to the first one that is still being written.
 	 * @returns the changes and the next place; undefined when entries were overwritten before they were read
 	 */
 	takeFrom(from: number): {readonly changes: readonly ChangedFile[]; readonly next: number} | undefined {
@@ -94,6 +116,7 @@ export class ChangedRing {
 				path: length === NO_PATH ? null : this.#bytes.toString('latin1', at + PATH, at + PATH + length),
 				file: this.#longs[(at + FILE) / 8]!,
 				isRenamed: this.#bytes[at + RENAMED] === 1,
+				isMade: this.#bytes[at + MADE] === 1,
 			};
 			// Overwritten by a later entry, perhaps while it was read.
 			if (this.#aheadOf(place, at) !== 1) return undefined;

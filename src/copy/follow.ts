@@ -34,6 +34,7 @@ export interface CopyFollowerOptions {
 	readonly lookEveryMs: number;
 	/** The ring in which the serving threads report changes. */
 	readonly ring: SharedArrayBuffer;
+	readonly isHealed: ScanOptions['isHealed'];
 	/** Called with a sentence for the log when the copy can't be written. */
 	readonly onProblem: (problem: string) => void;
 }
@@ -211,14 +212,17 @@ export class CopyFollower {
 		this.problem = problem;
 	}
 
-	/** The reports up to that place were handled. @param isWhole whether all of them are in the copy */
-	#handled(upTo: number, isWhole: boolean): void {
+	/** The reports up to that place were handled. @param areCopied whether all of them are in the copy */
+	#handled(upTo: number, areCopied: boolean): void {
 		this.#seen = upTo;
-		if (!isWhole) {
+		if (!areCopied) {
 			this.#isBehind = true;
 			this.#misses++;
 		}
-		if (!this.#isBehind) this.#taken = upTo;
+		if (this.#isBehind) return;
+		this.#taken = upTo;
+		// A look ends also when it could not read some names, and one of them may be new.
+		if (this.unreadable === 0) this.#ring.copiedUpTo(upTo);
 	}
 
 	/** Runs a scan of the mount. What it has changed counts, however it ends. @throws as `Scan`, also if another mount is followed by then */
@@ -231,8 +235,16 @@ export class CopyFollower {
 		if (!mayGoOn()) throw new ScanEnd('stopped', 'the copy is read, or follows another mount');
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanEnd('lost', `${mount.root.path}: ${errnoName(root)}`);
-		const {limitBytes} = this.#o;
-		const scan = new Scan({root, store: this.#store, limitBytes, known: this.#known, mayGoOn, ...more});
+		const {limitBytes, isHealed} = this.#o;
+		const scan = new Scan({
+			root,
+			store: this.#store,
+			limitBytes,
+			isHealed,
+			known: this.#known,
+			mayGoOn,
+			...more,
+		});
 		let result: T;
 		try {
 			result = await use(scan);

@@ -4,7 +4,7 @@ import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {CopyFollower} from './follow.ts';
+import {CopyFollower, type CopyFollowerOptions} from './follow.ts';
 import {type CopyFacts} from './record.ts';
 
 /** Clocks of nodes may be 30 s apart. */
@@ -40,11 +40,7 @@ interface ClusterNode {
 	paceOf(everyMs: number): number;
 }
 
-export interface KeptCopiesOptions {
-	readonly directory: string;
-	readonly limitBytes: number;
-	readonly onProblem: (problem: string) => void;
-}
+export type KeptCopiesOptions = Omit<CopyFollowerOptions, 'lookEveryMs' | 'ring'>;
 
 export class KeptCopies {
 	readonly #follower: CopyFollower;
@@ -88,7 +84,7 @@ export class KeptCopies {
 			.flatMap(({path, to, operation}) =>
 				[path, to]
 					.filter(each => each !== null)
-					.map(each => [each, operation === 'rename' || operation === 'exchange'] as const),
+					.map(each => [each, {isRenamed: operation === 'rename' || operation === 'exchange'}] as const),
 			);
 		this.#follower.changedElsewhere(changes);
 	}

@@ -54,6 +54,8 @@ export interface ScanOptions {
 	readonly known: KnownPaths;
 	/** Whether the copy may be changed. Asked for each name, and right before each change. */
 	readonly mayGoOn: () => boolean;
+	/** Whether all servers are up, with nothing to heal. Otherwise a lookup may deny a name that exists. (ADR-0076) */
+	readonly isHealed: () => boolean;
 	/** Called between names, for other scans. */
 	readonly between?: () => Promise<void>;
 	/** Whether to check the contents of unchanged files in the copy. */
@@ -69,6 +71,8 @@ interface DirectoryPair {
 	readonly path: string;
 	/** Whether the copy has yet to get its name: then readers see all of this scan's changes in it at once, or none. */
 	readonly isDraft: boolean;
+	/** The names in the mount's directory; read when the first lookup has to be confirmed. */
+	listed?: Promise<ReadonlySet<string>>;
 }
 
 const HIDDEN = '.hekafs';
@@ -319,6 +323,7 @@ export class Scan {
 					: await attributesAt(directory.source, name, reading > 1);
 			// ESTALE that stays means that the directory is gone.
 			if (statx === -ERRNO.ENOENT || (statx === -ERRNO.ESTALE && reading === READINGS)) {
+				if (await this.#isDenied(directory, name)) break;
 				await this.#nameGone(directory, name);
 				return undefined;
 			}
@@ -334,6 +339,16 @@ export class Scan {
 		}
 		this.unreadable++;
 		return undefined;
+	}
+
+	/** Whether a name that a lookup has not found may exist: the listing has it, or fails. */
+	async #isDenied(directory: DirectoryPair, name: string): Promise<boolean> {
+		if (this.#o.isHealed()) return false;
+		directory.listed ??= namesIn(directory.source).then(names => new Set(names));
+		return directory.listed.then(
+			names => names.has(name),
+			() => true,
+		);
 	}
 
 	async #nameGone({copy, path, isDraft}: DirectoryPair, name: string): Promise<void> {

@@ -477,6 +477,7 @@ export const compose = async (
 		const options = {
 			directory: copyDirectory(config),
 			limitBytes: config.copyLimitBytes,
+			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,
 		};
 		slot.copies = new KeptCopies(options, overlay, () => node);

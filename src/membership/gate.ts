@@ -80,6 +80,11 @@ export class GateReader {
 		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.cells, LEASE_UNTIL)) | 0);
 	}
 
+	/** Whether all servers are up, with nothing to heal. A closed gate says nothing of them, and one that fell silent may be the reason. */
+	get isHealed(): boolean {
+		return this.state === 'open' && Atomics.load(this.cells, UNHEALED) === 0;
+	}
+
 	/** When the filesystem was last seen with all its servers, and nothing to heal, by `steadyS`; 0: never. */
 	get wholeAtS(): number {
 		return Atomics.load(this.cells, WHOLE_AT);

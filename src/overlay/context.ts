@@ -1,4 +1,5 @@
 /** The parts that the operations of one thread share. */
+import {type ChangedRing} from '../copy/changed-ring.ts';
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {type StateOfFile, STATX, STATX_SIZE} from '../posix/statx.ts';
@@ -19,7 +20,7 @@ import {listAhead, type Listings} from './caches/listings.ts';
 import {type LateOpens} from './caches/late-opens.ts';
 import {type RenamedAway} from './passthrough/renamed-away.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
-import {type Nodes, statAt, statDescriptor} from './nodes.ts';
+import {type Nodes, statDescriptor} from './nodes.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
 
 /** How long the kernel may cache attributes and names of the backing, in ms. */
@@ -44,6 +45,7 @@ export interface ContextParts {
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
 	readonly left: RenamedAway;
+	readonly reports: ChangedRing;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	/** For `NegativeLookups`. */
@@ -87,6 +89,7 @@ export class Context {
 	readonly listings: Listings;
 	readonly lateOpens: LateOpens;
 	readonly left: RenamedAway;
+	readonly reports: ChangedRing;
 	readonly memoryOpens: MemoryOpens;
 	readonly times: CacheTimes;
 	readonly inoOf: (nodeid: number) => bigint;
@@ -114,6 +117,7 @@ export class Context {
 		this.listings = parts.listings;
 		this.lateOpens = parts.lateOpens;
 		this.left = parts.left;
+		this.reports = parts.reports;
 		this.memoryOpens = parts.memoryOpens;
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
@@ -126,9 +130,10 @@ export class Context {
 		this.#negativeLookups = new NegativeLookups(parts.absent, parts.freshness);
 	}
 
-	/** Whether a name exists although lookups answer ENOENT. That happens only while a server is away or has to be healed. */
+	/** Whether too few servers have the name. Making it would create a second file on the others, and one of the two would be lost. (ADR-0076) */
 	isDenied(directory: number, parent: number, name: Buffer): boolean {
-		return this.guard.view().unhealed && this.nodes.isDenied(directory, parent, name, this.statx);
+		const {nodes, statx} = this;
+		return nodes.mayDeny && nodes.nameAnew(directory, parent, name, statx) === -ERRNO.ENOTCONN;
 	}
 
 	/**
@@ -246,7 +251,7 @@ export class Context {
 	entryFor(directory: number, parent: number, name: Buffer, asker: number): Entry | number {
 		const {freshness, nodes, statx} = this;
 		const sinceMs = performance.now();
-		let result = freshness.mustRevalidateNames ? undefined : statAt(directory, name, statx);
+		let result = freshness.mustRevalidateNames ? undefined : nodes.nameCached(directory, name, statx);
 		if (result === undefined || (result === 0 && this.#isDoubted(asker)))
 			result = nodes.nameAnew(directory, parent, name, statx);
 		if (result < 0) return result;

@@ -151,7 +151,7 @@ const withValidationIfWanted = (
 };
 
 const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}: ThreadParts): Listeners => {
-	const {inodes, kept, ring, writes, changed} = tables;
+	const {inodes, kept, ring, writes, changed, gate} = tables;
 	return {
 		freshness,
 		nameTaken: (parent, name) => asked.made({parent, reuse: inodes.reuseOf(parent), name}),
@@ -159,11 +159,7 @@ const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}
 		copy: changed,
 		inoOf,
 		stateRemoved: () => ctx.removed,
-		isUnhealed: () => {
-			// A gate that has closed while the change was under way says nothing of the servers, and one that fell silent may be the reason.
-			const {state, unhealed} = ctx.guard.view();
-			return unhealed || state !== 'open';
-		},
+		isUnhealed: () => !gate.isHealed,
 		// Only this node changes a local directory.
 		hasRested: nodeid => !freshness.isShared || kept.has(nodeid),
 	};
@@ -220,7 +216,7 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 	const guard = new Guard({gate, root, waitMs, isAnswered, isRepeated, onCutOff});
 	const {freshness, times} = options;
 	const asked = new RevalidatedNames(options.tables.asked, freshness);
-	const nodes = new Nodes(inodes, handles, directories, freshness, asked);
+	const nodes = new Nodes(inodes, handles, directories, freshness, {asked, gate});
 	const connections = new BrickConnections(options.connections, root, nodes);
 	const bindings = new Bindings({
 		handles,
@@ -250,6 +246,7 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 	const ctx = new Context({
 		...options.tables,
 		...parts,
+		reports: options.tables.changed,
 		isEchoingRename: thread => isEchoingRename(options.echo, thread),
 	});
 	const inoOf = (nodeid: number): bigint => (nodeid === ROOT_NODE ? root.ino : options.tables.inoOf(nodeid));

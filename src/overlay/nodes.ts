@@ -1,5 +1,6 @@
 /** Finds descriptors of the backing for node numbers, and checks that each is the node's file. */
 import {readdirSync} from 'node:fs';
+import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
@@ -14,7 +15,7 @@ import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, ROOT_NODE} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
-const {ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
+const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
 
 /**
  * STATX_BTIME: birth times tell files apart that had the same inode number one after the other.
@@ -83,6 +84,15 @@ const findName = (directory: number, isIt: (name: CString) => boolean): CString 
 	return found;
 };
 
+/** @returns whether the directory lists the name, or a negative errno */
+const isListed = (directory: number, name: Buffer): boolean | number => {
+	try {
+		return readdirSync(`/proc/self/fd/${directory}`, {encoding: 'buffer'}).some(each => each.equals(name));
+	} catch (error) {
+		return (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
+	}
+};
+
 /** Whether cached names and attributes may be older than the last lock. */
 type Staleness = Pick<
 	Freshness,
@@ -99,22 +109,24 @@ export class Nodes {
 	readonly #directories: DirectoryCache;
 	readonly #freshness: Staleness;
 	readonly #asked: RevalidatedNames | undefined;
+	readonly #gate: GateReader | undefined;
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
-	/** @param asked undefined: `freshness` never has doubts */
+	/** @param doubts undefined: the backing is always believed */
 	constructor(
 		inodes: InodeTable,
 		handles: HandleTable,
 		directories: DirectoryCache,
 		freshness: Staleness,
-		asked?: RevalidatedNames,
+		doubts?: {readonly asked: RevalidatedNames; readonly gate: GateReader},
 	) {
 		this.#inodes = inodes;
 		this.#handles = handles;
 		this.#directories = directories;
 		this.#freshness = freshness;
-		this.#asked = asked;
+		this.#asked = doubts?.asked;
+		this.#gate = doubts?.gate;
 	}
 
 	/** Runs `use` with an O_PATH descriptor of the directory in that generation. @returns its result, or a negative errno */
@@ -182,33 +194,38 @@ export class Nodes {
 		);
 	}
 
-	/** `statAt`, with attributes no older than the last lock on this node. */
-	nameNow(directory: number, parent: number, name: Buffer, into: Buffer): number {
-		const asked = this.#askInDoubt(directory, parent, name);
-		return asked < 0 ? asked : statAt(directory, name, into);
+	/** `statAt`, with ENOENT `confirmed`. */
+	nameCached(directory: number, name: Buffer, into: Buffer, kept = false): number {
+		return this.confirmed(statAt(directory, name, into, kept), directory, name);
 	}
 
-	/** `statAt`, after asking the backing for the name, whatever its kernel has cached. */
+	/** `nameCached`, with attributes no older than the last lock on this node. */
+	nameNow(directory: number, parent: number, name: Buffer, into: Buffer): number {
+		const asked = this.#askInDoubt(directory, parent, name);
+		return asked < 0 ? asked : this.nameCached(directory, name, into);
+	}
+
+	/** `nameCached`, after asking the backing for the name, whatever its kernel has cached. */
 	nameAnew(directory: number, parent: number, name: Buffer, into: Buffer): number {
 		const asked = this.#ask(directory, parent, name);
-		return asked < 0 ? asked : statAt(directory, name, into);
+		return asked < 0 ? asked : this.nameCached(directory, name, into);
+	}
+
+	/** Whether ENOENT may be untrue. GlusterFS says it of a file that exists, while fewer servers than a quorum have the file. (ADR-0076) */
+	get mayDeny(): boolean {
+		return this.#freshness.isShared && this.#gate?.isHealed === false;
 	}
 
 	/**
-	 * Whether a name exists although lookups answer ENOENT. GlusterFS does that for moments while fewer servers than a quorum have the file.
-	 * Making the name would create a second file on the others, and one of the two would be lost. (ADR-0076)
+	 * Checks an ENOENT against the directory's listing, which comes from a server that has missed nothing.
+	 * @param result of a call that looks the name up
+	 * @returns `result`; -ENOTCONN, GlusterFS's usual answer for such a file, if the name is listed or the listing fails
 	 */
-	isDenied(directory: number, parent: number, name: Buffer, into: Buffer): boolean {
-		let names: readonly Buffer[];
-		try {
-			names = readdirSync(`/proc/self/fd/${directory}`, {encoding: 'buffer'});
-		} catch {
-			// Making the name will fail as well, with the reason.
-			return false;
-		}
-		return (
-			names.some(each => each.equals(name)) && this.nameAnew(directory, parent, name, into) === -ERRNO.ENOENT
-		);
+	confirmed(result: number, directory: number, name: Buffer): number {
+		if (result !== -ENOENT || !this.mayDeny) return result;
+		const listed = isListed(directory, name);
+		// The numbers: the directory itself is gone.
+		return listed === false || listed === -ENOENT || listed === -ESTALE ? result : -ENOTCONN;
 	}
 
 	/** Attributes of a descriptor, no older than the last lock on this node. */
@@ -296,7 +313,7 @@ export class Nodes {
 	#ask(directory: number, parent: number, name: Buffer): number {
 		if (!this.#freshness.isShared) return 0;
 		const {locks} = this.#freshness;
-		const result = lookAgain(directory, name);
+		const result = this.confirmed(lookAgain(directory, name), directory, name);
 		if (result === 0) this.#asked?.add({parent, reuse: this.#inodes.reuseOf(parent), name}, locks);
 		return result;
 	}
@@ -368,8 +385,7 @@ export class Nodes {
 		while (pinned === undefined) {
 			const place = this.#inodes.placeOf(at);
 			// The cache holds the root's descriptor as long as its generation lives.
-			if (place === undefined || missing.length === DEPTH_MAX)
-				return at === ROOT_NODE ? -ERRNO.ENOTCONN : -ESTALE;
+			if (place === undefined || missing.length === DEPTH_MAX) return at === ROOT_NODE ? -ENOTCONN : -ESTALE;
 			missing.push({nodeid: at, name: place.name});
 			at = place.parent;
 			pinned = this.#directories.pin(this.#key(at, generation));

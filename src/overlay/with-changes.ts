@@ -2,7 +2,7 @@
  * Reports each change on the mount before the client gets its answer. The listeners are the caches of this node (ADR-0040, ADR-0071), the
  * journal, and the copy that serves reads without a quorum.
  */
-import {type ChangedRing} from '../copy/changed-ring.ts';
+import {type ChangedRing, type NameChange} from '../copy/changed-ring.ts';
 import {type Caller, type FilesystemOps, type SetAttr} from '../fuse/filesystem.ts';
 import {type FileState, type Operation} from '../journal/format.ts';
 import {isOfLocks} from '../journal/log.ts';
@@ -56,8 +56,8 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		const paths = {path: changes.pathAt(parent, name), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.rename(caller, parent, name, newParent, newName, flags));
 		changes.record(caller, (flags & RENAME.EXCHANGE) === 0 ? 'rename' : 'exchange', result, paths);
-		changes.copyName(result, paths.to, true);
-		changes.copyName(result, paths.path, true);
+		changes.copyName(result, paths.to, {isRenamed: true, isMade: true});
+		changes.copyName(result, paths.path, {isRenamed: true});
 		changes.gone(result, paths);
 		return result;
 	},
@@ -66,9 +66,9 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		const paths = {path: changes.pathOf(nodeid), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.link(caller, nodeid, newParent, newName));
 		changes.record(caller, 'link', errnoOf(result), paths);
-		changes.copyName(result, paths.to);
+		changes.copyName(result, paths.to, {isMade: true});
 		// Its number of links has changed.
-		if (paths.path !== null) changes.copyName(result, paths.path);
+		if (paths.path !== null) changes.copyName(result, paths.path, {isMade: true});
 		changes.copyLinked(result, nodeid);
 		return result;
 	},
@@ -154,7 +154,7 @@ class ChangeNotifier {
 			this.answered(result);
 		}
 		this.record(caller, operation, errnoOf(result), {path});
-		this.copyName(result, path);
+		this.copyName(result, path, {isMade: true});
 		return result;
 	}
 
@@ -194,8 +194,8 @@ class ChangeNotifier {
 	}
 
 	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
-	copyName(result: unknown, path: Buffer | null, isRenamed = false): void {
-		if (isDone(result)) this.#l.copy.noteName(path, isRenamed);
+	copyName(result: unknown, path: Buffer | null, change?: NameChange): void {
+		if (isDone(result)) this.#l.copy.noteName(path, change);
 	}
 
 	/** To be called after a name was removed. Returned names of lock files are left alone (src/journal/names.ts). */

@@ -74,6 +74,7 @@ export class ScratchCopy {
 			limitBytes: 1 << 20,
 			lookEveryMs: 3_600_000,
 			ring: this.#buffer,
+			isHealed: () => true,
 			onProblem: problem => this.#t.fail(problem),
 			...options,
 		});
@@ -92,6 +93,7 @@ export class ScratchCopy {
 			limitBytes: 1 << 30,
 			known: this.#known,
 			mayGoOn: () => true,
+			isHealed: () => true,
 			...options,
 		});
 		try {

@@ -11,7 +11,7 @@ import {type NewLocks} from '../locks/new-locks.ts';
 import {type Nodes} from '../nodes.ts';
 import {isNothing, type Locked, moveLocks} from '../locks/take-locks.ts';
 
-const {EBADF, EBADFD, ENFILE, ENOTCONN, ESTALE} = ERRNO;
+const {EBADF, EBADFD, ENFILE, ENOENT, ENOTCONN, ESTALE} = ERRNO;
 
 /** Errors after which a locked handle needs no more care: closed, lost and reported, no room for a descriptor, removed. */
 export const SETTLED = new Set<number>([-EBADF, -EBADFD, -ENFILE, -ESTALE]);
@@ -76,7 +76,9 @@ export class Bindings {
 	withHandle<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
 		return this.withAny(fh, generation, handle => {
 			const checked = this.#check(handle, generation);
-			return checked < 0 ? checked : notReady(use(handle));
+			const result = checked < 0 ? checked : notReady(use(handle));
+			// A server that has come back lacks the open file. (ADR-0076)
+			return result === -ENOENT && handle.kind === 'file' && this.#nodes.mayDeny ? -ENOTCONN : result;
 		});
 	}
 

@@ -20,6 +20,7 @@ import {isLost} from '../guard.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
 import {type Dentry, NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {pathOf} from '../tables/inode-table.ts';
 import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
 
@@ -118,6 +119,17 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 		return ctx.entry(parent, name);
 	};
 
+	/**
+	 * Answers the lookup of a name that the copy lacks. A program that has just made a file, and now renames it, must not hear that there is
+	 * none: it waits for the mount, and is refused, as its change would be.
+	 */
+	const absent = (parent: number, name: Buffer): number => {
+		const path = pathOf(ctx.inodes, {nodeid: parent, name});
+		if (path === null || !ctx.reports.isAwaited(path)) return -ENOENT;
+		ctx.guard.awaitSwitch();
+		return -ERRNO.EROFS;
+	};
+
 	/** Adds the names from that position on to the answer. */
 	const list = (directory: CopiedFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
 		view.list(directory, from, (name, next) => {
@@ -170,6 +182,7 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 		lookup: (_caller, parent, name) =>
 			withNode(parent, directory => {
 				const record = view.recordAt(directory, name);
+				if (record === -ENOENT) return absent(parent, name);
 				return typeof record === 'number' ? record : entryOf(record.statx, parent, name);
 			}),
 

@@ -157,7 +157,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	 */
 	const openFound = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		if (found < 0) return found;
+		if (found < 0) return nodes.confirmed(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
 		// After ESTALE the kernel looks the name up again. It then treats another type as what it is, and the lookup waits for a former dentry.

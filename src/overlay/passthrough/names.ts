@@ -22,7 +22,7 @@ import {type CurrentRoot} from '../generations/current-root.ts';
 import {type Guard, isLost, type MutationFate, NOT_DONE, pause, UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODE} from '../tables/inode-layout.ts';
-import {type Nodes, statAt, statDescriptor} from '../nodes.ts';
+import {type Nodes, statDescriptor} from '../nodes.ts';
 
 // Answers a LOOKUP in the backing.
 
@@ -46,7 +46,7 @@ const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
 			const there = nodes.nameAnew(above, place.parent, place.name, ctx.statx);
 			const directory = there < 0 ? there : openat(above, place.name, DIRECTORY_ONLY);
 			if (directory < 0) return directory;
-			const result = lookAgain(directory, name);
+			const result = nodes.confirmed(lookAgain(directory, name), directory, name);
 			close(directory);
 			return result;
 		});
@@ -185,7 +185,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 
 	/** Answers with the file just made. The private mount has cached its attributes from the answer that made it. */
 	const made = (directory: number, parent: number, name: Buffer): Entry | number => {
-		const result = statAt(directory, name, ctx.statx);
+		const result = nodes.nameCached(directory, name, ctx.statx);
 		return result < 0 ? result : ctx.entry(parent, name);
 	};
 
@@ -271,7 +271,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					ctx.removed = victim.last ? stateFrom(ctx.statx) : null;
 					stayOpen(victim, generation);
 					const result = unlinkat(directory, name, flags);
-					if (result < 0) return result;
+					if (result === -ERRNO.ENOENT) tried = undefined;
+					if (result < 0) return nodes.confirmed(result, directory, name);
 					if (victim.nodeid !== 0) inodes.unnamed(victim.nodeid, parent, name, victim.last);
 					ctx.changed(parent, directory, generation);
 					return 0;
@@ -295,6 +296,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			? {source: knownBefore(from.parent, from.name), target: knownBefore(to.parent, to.name)}
 			: undefined;
 		let first = tried;
+		let wasDenied = false;
 		/** Whether a killed process had done the rename, and had noted that; undefined: that can't be told. */
 		const wasNoted = ({source, target}: Tried): boolean | undefined => {
 			if (!isOfKilled || tried === undefined) return false;
@@ -310,7 +312,9 @@ export const nameOperations = (ctx: Context): NameOperations => {
 		/** For updating the inode table the private mount's cached attributes will do: the kernel has usually just looked the names up. */
 		const nameOf = (directory: number, {parent, name}: Dentry, anew: boolean): FileAtName | number =>
 			named(
-				anew ? nodes.nameAnew(directory, parent, name, ctx.statx) : statAt(directory, name, ctx.statx, true),
+				anew
+					? nodes.nameAnew(directory, parent, name, ctx.statx)
+					: nodes.nameCached(directory, name, ctx.statx, true),
 			);
 		/** @param anew asks the servers: after a lost answer, and where a decision depends on it */
 		const look = (fd: number, newFd: number, anew: boolean): Tried | number => {
@@ -341,7 +345,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 						isOfKilled = false;
 						first ??= before;
 						if ((flags & RENAME.EXCHANGE) === 0 && isHalfDone(first, before)) {
-							const result = unlinkat(fd, from.name, 0);
+							const result = nodes.confirmed(unlinkat(fd, from.name, 0), fd, from.name);
 							return result < 0 ? result : moved(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
@@ -350,7 +354,10 @@ export const nameOperations = (ctx: Context): NameOperations => {
 							if (made < 0) return made;
 						}
 						if ((flags & RENAME.EXCHANGE) === 0) stayOpen(target, generation);
-						const result = renameat2(fd, from.name, newFd, to.name, flags);
+						const answer = renameat2(fd, from.name, newFd, to.name, flags);
+						// Servers that lack the file say ENOENT, also when another one has renamed it. (ADR-0076)
+						wasDenied = answer === -ERRNO.ENOENT && nodes.mayDeny && source.ino !== 0n;
+						const result = wasDenied ? -ERRNO.ENOTCONN : answer;
 						// If the answer was lost, some server may have done the rename. A file with more names may rightly have both of
 						// these.
 						const isFile = !source.isDirectory && (flags & RENAME.EXCHANGE) === 0;
@@ -372,9 +379,10 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					const noted = wasNoted(now);
 					if (noted !== false) return noted === true ? 0 : UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
-					return now.target.ino === tried.source.ino && tried.source.ino !== 0n
-						? moved(tried, generation, fd, newFd)
-						: UNKNOWN;
+					const hasMoved = now.target.ino === tried.source.ino && tried.source.ino !== 0n;
+					// The ENOENT may have been true: another node has won the same rename, or has taken the file elsewhere.
+					if (wasDenied) return hasMoved ? UNKNOWN : NOT_DONE;
+					return hasMoved ? moved(tried, generation, fd, newFd) : UNKNOWN;
 				}),
 		);
 	};
@@ -432,15 +440,19 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					if (place !== undefined) ctx.left.given(ino, place);
 				return ctx.entry(newParent, newName);
 			};
+			let tried = guard.isRepeated();
 			return guard.mutate<Entry | number>(
 				generation =>
 					inBoth(generation, (fd, directory) => {
 						if (ctx.isDenied(directory, newParent, newName)) return -ERRNO.ENOTCONN;
+						tried = true;
 						const result = linkat(fd, EMPTY_PATH, directory, newName, AT.EMPTY_PATH);
 						return result < 0 ? result : linked(fd, directory, generation);
 					}),
 				generation =>
 					inBoth(generation, (fd, directory) => {
+						// A link that is there by now is another node's.
+						if (!tried) return NOT_DONE;
 						const there = nodes.nameAnew(directory, newParent, newName, ctx.statx);
 						if (there < 0) return there === -ERRNO.ENOENT ? NOT_DONE : there;
 						return ctx.knownNode() === nodeid ? linked(fd, directory, generation) : -ERRNO.EEXIST;

@@ -85,7 +85,7 @@ export class Sources {
 		return this.#guard.readForChange(generation =>
 			this.#nodes.inDirectory(parent, generation, directory => {
 				const found: FoundFile[] = [];
-				const walk = new Walk(wanted, found);
+				const walk = new Walk(this.#nodes, wanted, found);
 				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
 				return result < 0 ? result : found;
 			}),
@@ -94,12 +94,14 @@ export class Sources {
 }
 
 class Walk {
+	readonly #nodes: Nodes;
 	readonly #wanted: (suffix: Buffer) => boolean;
 	readonly #found: FoundFile[];
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 	#entries = 0;
 
-	constructor(wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+	constructor(nodes: Nodes, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+		this.#nodes = nodes;
 		this.#wanted = wanted;
 		this.#found = found;
 	}
@@ -107,7 +109,8 @@ class Walk {
 	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): number {
 		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return -ERRNO.EXDEV;
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		if (fd < 0) return fd;
+		// A file that is only denied would move without having been checked.
+		if (fd < 0) return this.#nodes.confirmed(fd, directory, name);
 		const result = this.#look(fd, suffix, depth);
 		close(fd);
 		return result;

@@ -7,19 +7,19 @@ const ENTRIES = 2048;
 
 test('what was noted is taken once, in order; a path that is too long counts as a change somewhere', t => {
 	const ring = new ChangedRing(createChangedRing());
-	ring.noteName(Buffer.from('d/a'), true);
+	ring.noteName(Buffer.from('d/a'), {isRenamed: true, isMade: true});
 	ring.noteFile((1n << 64n) - 1n, null);
 	ring.noteFile(7n, Buffer.from('b'));
 	const taken = ring.takeFrom(0)!;
 	t.deepEqual(taken.changes, [
-		{file: 0n, path: 'd/a', isRenamed: true},
-		{file: (1n << 64n) - 1n, path: null, isRenamed: false},
-		{file: 7n, path: 'b', isRenamed: false},
+		{file: 0n, path: 'd/a', isRenamed: true, isMade: true},
+		{file: (1n << 64n) - 1n, path: null, isRenamed: false, isMade: false},
+		{file: 7n, path: 'b', isRenamed: false, isMade: false},
 	]);
 	for (const length of [368, 369]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
 	t.deepEqual(ring.takeFrom(taken.next)!.changes, [
-		{file: 7n, path: 'x'.repeat(368), isRenamed: false},
-		{file: 0n, path: null, isRenamed: false},
+		{file: 7n, path: 'x'.repeat(368), isRenamed: false, isMade: false},
+		{file: 0n, path: null, isRenamed: false, isMade: false},
 	]);
 	t.deepEqual(ring.takeFrom(ring.head)!.changes, []);
 });
@@ -86,4 +86,21 @@ test('one thread takes only whole entries while another writes them', async t =>
 	t.is(torn, 0);
 	t.true(taken > 0);
 	t.log(`${taken} of ${COUNT} entries were taken one by one`);
+});
+
+test('a name that was made is awaited until it is copied, or gone again', t => {
+	const ring = new ChangedRing(createChangedRing());
+	const names = ['copied', 'written', 'removed', 'other'].map(name => Buffer.from(name));
+	const [copied, written, removed] = names as [Buffer, Buffer, Buffer];
+	ring.noteName(copied, {isMade: true});
+	ring.copiedUpTo(ring.head);
+	t.false(ring.isAwaited(copied));
+	for (let i = 0; i < ENTRIES; i++) ring.noteFile(1n, null);
+	for (const name of [written, removed]) ring.noteName(name, {isMade: true});
+	ring.noteFile(7n, written);
+	ring.noteName(removed);
+	t.deepEqual(
+		names.filter(name => ring.isAwaited(name)),
+		[written],
+	);
 });

@@ -17,7 +17,8 @@ const following = async (t: ExecutionContext, options: Partial<CopyFollowerOptio
 	const facts = () => follower.copyOf(FILESYSTEM)!;
 	follower.follow({path: copy.tree}, FILESYSTEM);
 	await until('a quiet copy', () => follower.isComplete && facts().quiet);
-	const report = (path: string, isRenamed = false): void => copy.ring.noteName(Buffer.from(path), isRenamed);
+	const report = (path: string, isRenamed = false): void =>
+		copy.ring.noteName(Buffer.from(path), {isRenamed});
 	const complete = async (): Promise<void> => until('all that was reported', () => follower.isComplete);
 	const nextLook = async (): Promise<void> => {
 		const nowMs = Date.now();
@@ -27,11 +28,12 @@ const following = async (t: ExecutionContext, options: Partial<CopyFollowerOptio
 };
 
 test('reported changes are taken over, and others too; a restart finds it all, without the tree', async t => {
-	const {copy, follower, facts, report, complete} = await following(t, OFTEN);
+	const {copy, follower, facts, complete} = await following(t, OFTEN);
 	copy.write('d/new', 'told');
-	report('d/new');
+	copy.ring.noteName(Buffer.from('d/new'), {isMade: true});
 	t.false(follower.isComplete);
 	await complete();
+	t.false(copy.ring.isAwaited(Buffer.from('d/new')));
 	t.is(copy.read('d/new'), 'told');
 	copy.write('other', 'not told');
 	fs.rmSync(copy.at('d/f'));

@@ -10,7 +10,7 @@ import {type JournalRecord} from '../../../src/journal/format.ts';
 test('new records are taken over however old they are; missing ones cause a look at the whole tree', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createChangedRing();
-	const options = {directory, limitBytes: 1 << 20, onProblem: t.fail};
+	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
 	const overlay = {changed, serveCopy: () => false, serveMount: () => undefined};
 	const copies = new KeptCopies(options, overlay, () => ({
 		state: undefined,

@@ -14,7 +14,8 @@ const NAMES = ['a', 'b', 'c'];
 /** @returns a function that makes one change, or fails to, and reports it */
 const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: string[]) => {
 	const anyPath = (): string => Array.from({length: 1 + random.below(3)}, () => random.pick(NAMES)).join('/');
-	const report = (path: string, isRenamed = false): void => copy.ring.noteName(Buffer.from(path), isRenamed);
+	const report = (path: string, isRenamed = false): void =>
+		copy.ring.noteName(Buffer.from(path), {isRenamed});
 	const writers: number[] = [];
 	const made = (path: string): void => {
 		// GlusterFS never gives an inode number to a second file; a local filesystem does, unless the first is open.

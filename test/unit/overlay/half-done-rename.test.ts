@@ -5,46 +5,75 @@ import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type Context} from '../../../src/overlay/context.ts';
-import {NOT_DONE} from '../../../src/overlay/guard.ts';
+import {NOT_DONE, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {statAt} from '../../../src/overlay/nodes.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 
 /** Renames `new` to `a`; `between` happens after the first try, of which nobody hears. @returns the answer */
-const renameTwice = (directory: string, between: () => void, left: string[] = []): number => {
+const renameTwice = (directory: string, between: () => void, left: string[] = []): unknown =>
+	twice(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {between, left});
+
+interface Meanwhile {
+	readonly between?: () => void;
+	/** Called after each stat of the first try. */
+	readonly looked?: (name: Buffer) => void;
+	readonly left?: string[];
+}
+
+/** Makes a change whose first try gets no answer. @returns the answer of the second */
+const twice = (
+	directory: string,
+	change: (ops: ReturnType<typeof nameOperations>) => unknown,
+	{between, looked, left = []}: Meanwhile,
+): unknown => {
 	const fd = fs.openSync(directory, fs.constants.O_DIRECTORY);
+	const file = fs.openSync(join(directory, 'new'), 'r');
+	let isFirst = true;
 	const guard = {
 		isRepeated: () => false,
 		mutate(run: (generation: number) => unknown, inspect: (generation: number) => unknown) {
 			run(1);
-			between();
+			isFirst = false;
+			between?.();
 			const found = inspect(1);
 			return found === NOT_DONE ? run(1) : found;
 		},
 	};
-	// All of a context that a rename touches: a whole one needs the tables that the threads share.
+	// All of a context that a rename or link touches: a whole one needs the tables that the threads share.
 	const ctx = {
 		guard,
 		nodes: {
 			inDirectory: (_parent: number, _generation: number, use: (fd: number) => unknown) => use(fd),
 			nameAnew: (directory: number, _parent: number, name: Buffer, into: Buffer) =>
 				statAt(directory, name, into),
+			nameCached(directory: number, name: Buffer, into: Buffer) {
+				const result = statAt(directory, name, into);
+				looked?.(name);
+				return result;
+			},
+			withFile: (_nodeid: number, _generation: number, use: (fd: number) => unknown) => use(file),
+			mayDeny: true,
+			confirmed: (result: number) => result,
 		},
 		inodes: {moved: () => undefined, unnamed: () => undefined},
 		freshness: {isShared: false},
 		lateOpens: {of: () => []},
 		statx: Buffer.alloc(STATX_SIZE),
 		knownNode: () => 0,
+		isDenied: () => isFirst,
 		left: {moved: () => left.push('moved'), given: () => left.push('given')},
 		changed: () => undefined,
 	} as unknown as Context;
 	try {
-		return nameOperations(ctx).rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0);
+		return change(nameOperations(ctx));
 	} finally {
 		fs.closeSync(fd);
+		fs.closeSync(file);
 	}
 };
 
@@ -87,4 +116,26 @@ test('a file that gets back a name is not taken for one that has left it, also w
 	fs.linkSync(join(directory, 'new'), join(directory, 'other'));
 	renameTwice(directory, () => undefined, left);
 	t.deepEqual(left, ['moved', 'given']);
+});
+
+test("who tries again after ENOENT does not take another node's rename or link for its own", t => {
+	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
+	t.teardown(() => fs.rmSync(directory, {recursive: true}));
+	const [from, to] = [join(directory, 'new'), join(directory, 'a')];
+	fs.writeFileSync(from, '');
+	const renameAfter = (other: string): unknown =>
+		twice(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {
+			looked(name) {
+				if (name.toString() === 'a') fs.renameSync(from, other);
+			},
+		});
+	t.is(renameAfter(to), UNKNOWN, 'or a server has done it, and the others have denied the file');
+	fs.renameSync(to, from);
+	t.is(renameAfter(join(directory, 'elsewhere')), -ERRNO.ENOENT);
+	fs.renameSync(join(directory, 'elsewhere'), from);
+	const between = (): void => fs.linkSync(from, to);
+	t.is(
+		twice(directory, ops => ops.link(CALLER, 0, 1, cstring('a')), {between}),
+		-ERRNO.EEXIST,
+	);
 });

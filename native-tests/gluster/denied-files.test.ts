@@ -1,0 +1,189 @@
+/** GlusterFS denies a file that too few servers have. Nothing is made under its name, and nobody is told that it is gone. (docs/adr/0076) */
+import {once} from 'node:events';
+import {existsSync, readdirSync, readFileSync} from 'node:fs';
+import {join} from 'node:path';
+import {openBacking, type Backing} from '../../src/backing/backing.ts';
+import {openRoot} from '../../src/copy/source.ts';
+import {HekafsError} from '../../src/errors.ts';
+import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
+import {startShd} from '../../src/gluster/self-heal.ts';
+import {close} from '../../src/posix/files.ts';
+import {ScratchCopy} from '../../test/support/scratch-copy.ts';
+import {run, start} from '../support/child.ts';
+import {EXPORTED, FILESYSTEM_ID, GlusterLab} from '../support/gluster-lab.ts';
+import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
+import {repositoryPath} from '../support/programs.ts';
+import {nativeTest} from '../support/requirements.ts';
+import {lockKeeperVolfile, shdVolfile} from '../support/volfiles.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const CALL = {timeoutMs: 15_000};
+const FILE = 'journal';
+
+const append = async (backing: Backing, line: string): Promise<number> =>
+	backing.call('append', [FILE, Buffer.from(line), 0o600], CALL);
+
+/** Has another client look at these paths and hang with their locks, until the result is disposed of. Then `mount` denies them. */
+const deny = async (
+	lab: GlusterLab,
+	mount: ClientMount,
+	paths: readonly string[],
+): Promise<AsyncDisposable> => {
+	const keeper = await mountGeneration({
+		...lab.mountOptions(3),
+		volfile: lockKeeperVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
+	});
+	// Until the look hangs, with the lock: before the mount is connected it fails.
+	const looks = paths.map(path =>
+		start('sh', ['-c', `until stat ${keeper.directory}/${path}; do sleep 0.05; done`], 200_000),
+	);
+	const end = async (): Promise<void> => {
+		for (const {child} of looks) child.kill('SIGKILL');
+		keeper.abort();
+		await keeper.unmount({endMs: 0});
+		for (const {result} of looks) await result;
+	};
+	try {
+		for (const path of paths)
+			await waitFor(
+				async () => /No such file/.test((await run('stat', [join(mount.directory, path)])).stderr),
+				{
+					what: `GlusterFS denies ${path}`,
+				},
+			);
+	} catch (error) {
+		await end();
+		throw error;
+	}
+	return {[Symbol.asyncDispose]: end};
+};
+
+nativeTest(
+	['root', 'fuse', 'gluster'],
+	'a file that GlusterFS denies while another client looks at it is not made a second time',
+	async t => {
+		await using lab = await GlusterLab.make();
+		for (const n of [1, 2, 3]) await lab.prepare(n);
+		const contents = (): string[] =>
+			[1, 2, 3].map(n => readFileSync(join(lab.brick(n).directory, FILE), 'utf8'));
+		await using mount = await lab.mount(3);
+		const access = {root: mount.directory, connection: mount.connection};
+
+		await lab.start(1);
+		await lab.start(2);
+		{
+			await using backing = openBacking(access);
+			await waitFor(async () => append(backing, 'first\n'), {what: 'the first line'});
+		}
+		// From here on two servers are up, and one of them has the file.
+		await lab.stop(1);
+		await lab.start(3);
+
+		await using backing = openBacking(access);
+		{
+			await using _denial = await deny(lab, mount, [FILE]);
+			const attempts = {
+				append: async () => append(backing, 'refused\n'),
+				writeExclusive: async () =>
+					backing.call('writeExclusive', [FILE, Buffer.from('refused'), 0o600], CALL),
+				mkdir: async () => backing.call('mkdir', [FILE, 0o700], CALL),
+				symlink: async () => backing.call('symlink', ['refused', FILE], CALL),
+			};
+			for (const [name, attempt] of Object.entries(attempts)) {
+				const refused = await t.throwsAsync(attempt(), {instanceOf: HekafsError}, name);
+				t.is(refused.code, 'HEKAFS_MOUNT_LOST', name);
+				t.false(readdirSync(lab.brick(3).directory).includes(FILE), `${name} made a second one`);
+			}
+		}
+
+		await lab.start(1);
+		await startShd({
+			volfile: shdVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
+			runDirectory: join(lab.directory, 'run'),
+			logFile: lab.log('shd'),
+		});
+		let expected = 'first\n';
+		for (const line of ['second\n', 'third\n', 'fourth\n']) {
+			await waitFor(async () => append(backing, line), {what: `the line ${line}`});
+			expected += line;
+			await waitFor(() => contents().every(content => content === expected), {
+				what: `all bricks have the line ${line}`,
+			});
+		}
+		t.pass();
+	},
+);
+
+/** As in support/denied.py. */
+const MAKERS = ['create', 'mkdir', 'symlink', 'mkfifo', 'link'];
+const BY_NAME = ['stat', 'open', 'rename', 'unlink'];
+const BY_DESCRIPTOR = ['write', 'ftruncate', 'fsync', 'fallocate'];
+const CALLS = [...MAKERS, ...BY_NAME, ...BY_DESCRIPTOR];
+const USER = join(repositoryPath, 'native-tests', 'support', 'denied.py');
+const LONG_MS = 600_000;
+
+const makeFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): Promise<string> =>
+	overlay.ok(`for call in ${calls.join(' ')}; do echo kept >$B/$call/f; done`);
+
+nativeTest(
+	['root', 'fuse', 'gluster'],
+	'users get ENOTCONN for a file that GlusterFS denies, and make no second one; the copy keeps it',
+	async t => {
+		await using lab = await GlusterLab.make();
+		for (const n of [1, 2, 3]) {
+			await lab.prepare(n);
+			await lab.start(n);
+		}
+		await using mount = await lab.mount(3);
+		const onThird = (path: string): string => join(lab.brick(3).directory, path);
+		const root = await openRoot({path: mount.directory, connection: mount.connection});
+		using _root = {[Symbol.dispose]: () => void close(root)};
+		const copy = new ScratchCopy(t);
+
+		const use = async (overlay: OverlayUnderTest): Promise<void> => {
+			await waitFor(
+				async () => {
+					await overlay.sh(`cd $B && mkdir -p ${CALLS.join(' ')}`);
+					return CALLS.every(call => existsSync(onThird(call)));
+				},
+				{what: 'the third server has the directories'},
+			);
+			await lab.stop(3);
+			await makeFiles(overlay, [...BY_NAME, ...BY_DESCRIPTOR]);
+			await copy.scan({root});
+			const user = start('python3', [USER, overlay.mnt]);
+			using _user = {[Symbol.dispose]: () => void user.child.kill('SIGKILL')};
+			await Promise.race([once(user.child.stdout!, 'data'), user.result]);
+
+			// Those who make a name find it free, and wait at the gate. Meanwhile another node makes it.
+			await overlay.tell({do: 'switch'});
+			const {requests} = await overlay.stats();
+			user.child.kill('SIGUSR1');
+			await waitFor(async () => (await overlay.stats()).requests >= requests + 2 * MAKERS.length, {
+				what: 'the names are looked up',
+			});
+			await makeFiles(overlay, MAKERS);
+
+			// From here on two servers are up, and one of them has the files.
+			await lab.stop(1);
+			await lab.start(3);
+			await using _denial = await deny(
+				lab,
+				mount,
+				[...MAKERS, ...BY_NAME].map(call => `${call}/f`),
+			);
+			await overlay.tell({do: 'degrade'});
+			user.child.kill('SIGUSR2');
+			const {stdout, stderr} = await user.result;
+			t.is(stderr, '');
+			const outcomes: unknown = JSON.parse(stdout.split('\n')[1]!);
+			t.deepEqual(outcomes, Object.fromEntries(CALLS.map(call => [call, 'ENOTCONN'])));
+			for (const call of MAKERS) t.deepEqual(readdirSync(onThird(call)), [], call);
+
+			const scan = await copy.scan({root, isHealed: () => false}, async each => each.some(['stat/f']));
+			t.is(copy.read('stat/f'), 'kept\n');
+			t.is(scan.unreadable, 1);
+		};
+		await withOverlay(t, use, {backing: mount.directory, attrTimeoutMs: LONG_MS, writeWaitMs: LONG_MS});
+	},
+);
