@@ -10,7 +10,7 @@ import {judge, type Verdict} from '../membership/verdict.ts';
 import {type Look, lookThrough, passes, QuorumWatch, seesAll} from './look.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount, sleep} from './ports.ts';
-import {brickProblem, ownServer, serveAdopted, startBrick} from './serving.ts';
+import {brickProblem, ownServer, startBrick, startServing} from './serving.ts';
 import {readSecret} from './store.ts';
 
 /** A look through a mount, and the verdict on it. */
@@ -131,6 +131,7 @@ const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
 		if (look.kind === 'seen' && judge(look.view).kind === 'agreed') {
 			node.look = look;
 			node.answeredAtMs = node.ports.now();
+			// Runs `#moveGate` of loop.ts, which opens the gate.
 			node.switched();
 			return;
 		}
@@ -238,6 +239,7 @@ export const switchTo = async (
 	node.answeredAtMs = node.ports.now();
 	node.problems.delete('mount');
 	node.switching.end();
+	// Runs `#moveGate` of loop.ts, which opens the gate.
 	node.switched();
 	try {
 		const secret = await readSecret(mount.looking);
@@ -247,6 +249,13 @@ export const switchTo = async (
 		node.ports.log(`the cluster's secret is not kept: ${inOneLine(error)}`);
 	}
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
+};
+
+/** As `startServing`, for a set that this node has adopted. That stays so, whatever fails here, and the loop tries again. */
+export const serveAdopted = async (node: Node, set: ServerSet): Promise<void> => {
+	await startServing(node, set).catch((error: unknown) => {
+		node.problems.set('brick', brickProblem(error));
+	});
 };
 
 const rememberVerified = (node: Node, set: ServerSet): void => {

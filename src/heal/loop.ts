@@ -162,28 +162,6 @@ export class Loop {
 		this.#takeTurn();
 	}
 
-	#takeTurn(): void {
-		if (this.#stopping) return;
-		if (this.#turning !== undefined) {
-			this.#again = true;
-			return;
-		}
-		this.#callOff();
-		this.#turning = this.#turn().finally(() => {
-			this.#turning = undefined;
-			if (this.#stopping) return;
-			const again = this.#again;
-			this.#again = false;
-			const {node} = this.#options;
-			// A node that defers looks at nothing, and has to notice its first user soon.
-			const restMs =
-				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
-			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
-				again ? this.nudge() : this.#takeTurn(),
-			);
-		});
-	}
-
 	/** Makes a node that defers a change follow it now. */
 	resume(): void {
 		if (!this.#options.node.switching.isDeferred) return;
@@ -278,6 +256,28 @@ export class Loop {
 		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
 		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
 		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
+	}
+
+	#takeTurn(): void {
+		if (this.#stopping) return;
+		if (this.#turning !== undefined) {
+			this.#again = true;
+			return;
+		}
+		this.#callOff();
+		this.#turning = this.#turn().finally(() => {
+			this.#turning = undefined;
+			if (this.#stopping) return;
+			const again = this.#again;
+			this.#again = false;
+			const {node} = this.#options;
+			// A node that defers looks at nothing, and has to notice its first user soon.
+			const restMs =
+				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
+			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
+				again ? this.nudge() : this.#takeTurn(),
+			);
+		});
 	}
 
 	async #turn(): Promise<void> {

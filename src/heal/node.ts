@@ -181,6 +181,18 @@ export class Node {
 		this.state = state;
 	}
 
+	/** Closes the gate for a change, and waits (bounded) for the mutations in flight (I2). */
+	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
+		this.switching.begin(why, setIdOf(to), limitMs);
+		const {gate} = this.ports;
+		gate.set({...gate.view(), state: 'switching'});
+		this.expectMount(true);
+		const deadline = this.ports.now() + DRAIN_LIMIT_MS;
+		const checked = this.#checkLocks(to);
+		while (gate.inFlight > 0 && this.ports.now() < deadline) await sleep(this.ports, DRAIN_POLL_MS);
+		await checked;
+	}
+
 	/** Answers as a server of the old set. The vote is written to the disk before the answer (P1). */
 	vote(change: SetChange, ask: Ask): Answer {
 		const {state} = this;
@@ -200,18 +212,6 @@ export class Node {
 		const turn = this.#bricks.then(action);
 		this.#bricks = turn.catch(() => undefined);
 		return turn;
-	}
-
-	/** Closes the gate for a change, and waits (bounded) for the mutations in flight (I2). */
-	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
-		this.switching.begin(why, setIdOf(to), limitMs);
-		const {gate} = this.ports;
-		gate.set({...gate.view(), state: 'switching'});
-		this.expectMount(true);
-		const deadline = this.ports.now() + DRAIN_LIMIT_MS;
-		const checked = this.#checkLocks(to);
-		while (gate.inFlight > 0 && this.ports.now() < deadline) await sleep(this.ports, DRAIN_POLL_MS);
-		await checked;
 	}
 
 	/**

@@ -92,13 +92,6 @@ export const noBrick = (): HekafsError =>
 		remedy: 'Try again.',
 	});
 
-/** As `startServing`, for a set that this node has adopted. That stays so, whatever fails here, and the loop tries again. */
-export const serveAdopted = async (node: Node, set: ServerSet): Promise<void> => {
-	await startServing(node, set).catch((error: unknown) => {
-		node.problems.set('brick', brickProblem(error));
-	});
-};
-
 /** Starts the brick and the self-heal daemon of the set. */
 export const startServing = async (node: Node, set: ServerSet): Promise<void> => {
 	if (await startBrick(node, set)) await startSelfHeal(node, set);

@@ -48,39 +48,14 @@ export const peerPort = (
 	self: NodeUuid,
 ): PeerPort => {
 	const told = {reason: `node ${self} changes the server set`, from: self};
-	const sendOnce = async (
+	const send = async (
 		peer: NodeUuid,
 		path: string,
 		body: object,
 		secret: string,
 		timeoutMs: number,
-	): Promise<PeerReply> => {
-		const addresses = addressesOf(peer);
-		let last: unknown = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
-			remedy: 'See with: gluster pool list',
-		});
-		for (const address of addresses) {
-			try {
-				return await postSigned(address, port, path, body, {secret, to: peer, timeoutMs});
-			} catch (error) {
-				last = error;
-				// Another address helps only if there was no answer at all.
-				if (!(error instanceof HekafsError) || error.code !== 'HEKAFS_PEER_UNREACHABLE') throw error;
-			}
-		}
-		throw last;
-	};
-	const send: typeof sendOnce = async (...request) => {
-		const untilMs = performance.now() + RENEWAL_MS;
-		for (;;) {
-			try {
-				return await sendOnce(...request);
-			} catch (error) {
-				if (!isRefused(error) || performance.now() >= untilMs) throw error;
-				await delay(AGAIN_MS);
-			}
-		}
-	};
+	): Promise<PeerReply> =>
+		untilListening(async () => postToAny(addressesOf(peer), port, path, body, {secret, to: peer, timeoutMs}));
 	return {
 		post: async (peer, {kind, ...request}, secret) => {
 			const locksMs = request.forAll === true ? FOR_ALL_TIMEOUT_MS : VOTE_TIMEOUT_MS;
@@ -99,6 +74,46 @@ export const peerPort = (
 			return parseBlames(await send(peer, PEER_PATHS.change, body, secret, VOTE_TIMEOUT_MS));
 		},
 	};
+};
+
+/** Repeats a request while the node refuses connections, as it does for a moment when its hekafsd is replaced. */
+const untilListening = async (post: () => Promise<PeerReply>): Promise<PeerReply> => {
+	const untilMs = performance.now() + RENEWAL_MS;
+	for (;;) {
+		try {
+			return await post();
+		} catch (error) {
+			if (!isRefused(error) || performance.now() >= untilMs) throw error;
+			await delay(AGAIN_MS);
+		}
+	}
+};
+
+/** `postSigned` to the first of a node's addresses that answers. */
+const postToAny = async (
+	addresses: readonly string[],
+	port: number,
+	path: string,
+	body: object,
+	options: PostOptions,
+): Promise<PeerReply> => {
+	let last: unknown = new HekafsError(
+		'HEKAFS_PEER_UNREACHABLE',
+		`no address of node ${options.to} is known`,
+		{
+			remedy: 'See with: gluster pool list',
+		},
+	);
+	for (const address of addresses) {
+		try {
+			return await postSigned(address, port, path, body, options);
+		} catch (error) {
+			last = error;
+			// Another address helps only if there was no answer at all.
+			if (!(error instanceof HekafsError) || error.code !== 'HEKAFS_PEER_UNREACHABLE') throw error;
+		}
+	}
+	throw last;
 };
 
 const MAX_REPLY_BYTES = 64 * 1024;

@@ -54,31 +54,6 @@ interface Segment {
 	size: number;
 }
 
-/** The path, as by `nameOf`, at which a change has left a file; null: it has left none. */
-const changedName = ({operation, errno, path, to}: JournalRecord): string | null => {
-	const changed = errno !== 0 || REMOVING.has(operation) ? null : (to ?? path);
-	return changed && nameOf(changed);
-};
-
-/**
- * The paths at which the changes have left files. A path that was removed or renamed again is left out: scripts write a file under another
- * name first.
- * @param changed `changedName` of each record
- */
-const namesLeft = (
-	batch: readonly JournalRecord[],
-	changed: ReadonlyArray<string | null>,
-): readonly string[] => {
-	const names = new Set<string>();
-	for (const [i, {errno, operation, path}] of batch.entries()) {
-		if (errno === 0 && path !== null && (REMOVING.has(operation) || operation === 'rename'))
-			names.delete(nameOf(path));
-		const name = changed[i];
-		if (name != null) names.add(name);
-	}
-	return [...names];
-};
-
 export class JournalKeeper {
 	readonly #o: KeeperOptions;
 	#pending: JournalRecord[] = [];
@@ -207,3 +182,28 @@ export class JournalKeeper {
 		return this.#segment;
 	}
 }
+
+/** The path, as by `nameOf`, at which a change has left a file; null: it has left none. */
+const changedName = ({operation, errno, path, to}: JournalRecord): string | null => {
+	const changed = errno !== 0 || REMOVING.has(operation) ? null : (to ?? path);
+	return changed && nameOf(changed);
+};
+
+/**
+ * The paths at which the changes have left files. A path that was removed or renamed again is left out: scripts write a file under another
+ * name first.
+ * @param changed `changedName` of each record
+ */
+const namesLeft = (
+	batch: readonly JournalRecord[],
+	changed: ReadonlyArray<string | null>,
+): readonly string[] => {
+	const names = new Set<string>();
+	for (const [i, {errno, operation, path}] of batch.entries()) {
+		if (errno === 0 && path !== null && (REMOVING.has(operation) || operation === 'rename'))
+			names.delete(nameOf(path));
+		const name = changed[i];
+		if (name != null) names.add(name);
+	}
+	return [...names];
+};

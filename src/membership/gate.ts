@@ -104,6 +104,7 @@ export class GateReader {
 			const state = this.state;
 			if (state === 'open') return Atomics.load(this.cells, GENERATION);
 			this.leave();
+			// Stored as `open`: the lease has run out.
 			const since = this.#stored() === 'open' ? LEASE_UNTIL : SWITCHING_SINCE;
 			const left = (Atomics.load(this.cells, since) + waitMs - this.#now()) | 0;
 			if (state === 'refusing' || left <= 0) return 0;
@@ -166,7 +167,7 @@ export class Gate extends GateReader {
 		Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
 	}
 
-	/** Prolongs the lease of an open gate; called at each turn of the loop. */
+	/** Prolongs the lease of an open gate; `set` does so at each turn of the loop. */
 	renew(): void {
 		Atomics.store(this.cells, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);
 	}

@@ -26,29 +26,6 @@ export interface MountView {
 	readonly markers: readonly MarkerRead[];
 }
 
-/** Compares one marker with the mounted set. @returns undefined when they agree */
-const judgeMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
-	if (read.kind === 'invalid') return reasonFor.markerInvalid(read.name, read.problem);
-	const {name, marker} = read;
-	if (name !== marker.uuid) return reasonFor.markerInvalid(name, `it is the marker of ${marker.uuid}`);
-	if (marker.filesystemId !== mounted.filesystemId)
-		return reasonFor.filesystemDiffers(`marker ${name}`, marker.filesystemId, mounted.filesystemId);
-	if (!hasServer(mounted, marker.uuid)) return reasonFor.markerForeign(name, marker, mounted);
-	// A server has joined after the mounted set was made, so there is a newer set.
-	if (marker.since > mounted.epoch) return reasonFor.epochDiffers(`marker ${name}`, marker.since, mounted);
-	return undefined;
-};
-
-const judgeRecord = (read: RecordRead, mounted: ServerSet): Reason | undefined => {
-	if (read.kind === 'absent') return reasonFor.markersUnreadable('.hekafs/set is missing');
-	if (read.kind === 'invalid')
-		return reasonFor.markersUnreadable(`.hekafs/set is not valid: ${read.problem}`);
-	const {set} = read.record;
-	if (set.filesystemId !== mounted.filesystemId)
-		return reasonFor.filesystemDiffers('.hekafs/set', set.filesystemId, mounted.filesystemId);
-	return sameSet(set, mounted) ? undefined : reasonFor.epochDiffers('.hekafs/set', set, mounted);
-};
-
 /**
  * Judges what was read through a mount (P1, P3). `agreed` only if the record is the mounted set (filesystem, epoch, servers), the markers
  * are exactly those of its servers, and enough servers are up to write. `unknown` without a quorum, when the data may be old, or without
@@ -76,4 +53,27 @@ export const judge = ({generation, mounted, up, record, markers}: MountView): Ve
 		reasons,
 		recorded: record.kind === 'record' ? record.record.set : undefined,
 	};
+};
+
+const judgeRecord = (read: RecordRead, mounted: ServerSet): Reason | undefined => {
+	if (read.kind === 'absent') return reasonFor.markersUnreadable('.hekafs/set is missing');
+	if (read.kind === 'invalid')
+		return reasonFor.markersUnreadable(`.hekafs/set is not valid: ${read.problem}`);
+	const {set} = read.record;
+	if (set.filesystemId !== mounted.filesystemId)
+		return reasonFor.filesystemDiffers('.hekafs/set', set.filesystemId, mounted.filesystemId);
+	return sameSet(set, mounted) ? undefined : reasonFor.epochDiffers('.hekafs/set', set, mounted);
+};
+
+/** Compares one marker with the mounted set. @returns undefined when they agree */
+const judgeMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
+	if (read.kind === 'invalid') return reasonFor.markerInvalid(read.name, read.problem);
+	const {name, marker} = read;
+	if (name !== marker.uuid) return reasonFor.markerInvalid(name, `it is the marker of ${marker.uuid}`);
+	if (marker.filesystemId !== mounted.filesystemId)
+		return reasonFor.filesystemDiffers(`marker ${name}`, marker.filesystemId, mounted.filesystemId);
+	if (!hasServer(mounted, marker.uuid)) return reasonFor.markerForeign(name, marker, mounted);
+	// A server has joined after the mounted set was made, so there is a newer set.
+	if (marker.since > mounted.epoch) return reasonFor.epochDiffers(`marker ${name}`, marker.since, mounted);
+	return undefined;
 };

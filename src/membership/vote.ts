@@ -55,47 +55,6 @@ export type Answer =
 	| {readonly kind: 'behind'};
 
 /**
- * A node that asks about a change from a set has verified that set. So if this voter still has a pending change to the same set, that
- * change was decided and recorded, and the set becomes the voter's own.
- */
-const caughtUp = (voter: Voter, from: ServerSet): Voter =>
-	voter.pending !== null && sameSet(voter.pending.change.to, from)
-		? {set: from, closed: 0, pending: null}
-		: voter;
-
-/** The answer of a server that takes part in the change, and what it remembers of the change from then on. */
-const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): readonly [Pending, Answer] => {
-	const yes: Answer = {kind: 'yes', accepted: pending.accepted};
-	const later: Answer = {kind: 'later', promised: pending.promised};
-	switch (ask.kind) {
-		case 'prepare':
-			return [pending, pending.promised === 0 ? yes : later];
-		case 'promise':
-			return ask.ballot < pending.promised ? [pending, later] : [{...pending, promised: ask.ballot}, yes];
-		case 'accept': {
-			if (ask.ballot < pending.promised) return [pending, later];
-			const accepted = {ballot: ask.ballot, word: ask.word};
-			return [
-				{...pending, promised: ask.ballot, accepted},
-				{kind: 'yes', accepted},
-			];
-		}
-	}
-};
-
-/**
- * An attempt that a quorum aborted proves that no earlier one was decided: the voters no longer took part in any. A forced attempt was
- * aborted only by the remaining server: the server given up, as the first of two, may have decided an earlier attempt alone, and may come
- * back with it.
- */
-const abandoned = ({set, closed, pending}: Voter, {to, forced}: SetChange): Voter => {
-	const isOver = forced
-		? pending !== null && sameSet(pending.change.to, to)
-		: pending !== null && pending.change.to.attempt <= to.attempt;
-	return {set, closed: forced ? closed : to.attempt, pending: isOver ? null : pending};
-};
-
-/**
  * One server's answer to one question about a change, and the state that it must write to its disk before it answers. Total; asking again
  * changes nothing.
  */
@@ -122,6 +81,47 @@ export const vote = (
 		);
 	const [next, answer] = answerOf(mine ?? {change, promised: 0, accepted: null}, ask);
 	return {voter: next === pending ? voter : {set, closed, pending: next}, answer};
+};
+
+/**
+ * A node that asks about a change from a set has verified that set. So if this voter still has a pending change to the same set, that
+ * change was decided and recorded, and the set becomes the voter's own.
+ */
+const caughtUp = (voter: Voter, from: ServerSet): Voter =>
+	voter.pending !== null && sameSet(voter.pending.change.to, from)
+		? {set: from, closed: 0, pending: null}
+		: voter;
+
+/**
+ * An attempt that a quorum aborted proves that no earlier one was decided: the voters no longer took part in any. A forced attempt was
+ * aborted only by the remaining server: the server given up, as the first of two, may have decided an earlier attempt alone, and may come
+ * back with it.
+ */
+const abandoned = ({set, closed, pending}: Voter, {to, forced}: SetChange): Voter => {
+	const isOver = forced
+		? pending !== null && sameSet(pending.change.to, to)
+		: pending !== null && pending.change.to.attempt <= to.attempt;
+	return {set, closed: forced ? closed : to.attempt, pending: isOver ? null : pending};
+};
+
+/** The answer of a server that takes part in the change, and what it remembers of the change from then on. */
+const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): readonly [Pending, Answer] => {
+	const yes: Answer = {kind: 'yes', accepted: pending.accepted};
+	const later: Answer = {kind: 'later', promised: pending.promised};
+	switch (ask.kind) {
+		case 'prepare':
+			return [pending, pending.promised === 0 ? yes : later];
+		case 'promise':
+			return ask.ballot < pending.promised ? [pending, later] : [{...pending, promised: ask.ballot}, yes];
+		case 'accept': {
+			if (ask.ballot < pending.promised) return [pending, later];
+			const accepted = {ballot: ask.ballot, word: ask.word};
+			return [
+				{...pending, promised: ask.ballot, accepted},
+				{kind: 'yes', accepted},
+			];
+		}
+	}
 };
 
 /** Whether these servers may decide: by AFR's quorum rule on the old set or, on the operator's word, if they are all that remain. */

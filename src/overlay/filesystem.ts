@@ -61,21 +61,6 @@ export interface FilesystemOptions {
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
 }
 
-/** Requests that release something. They must do so even while all others are answered from memory. */
-const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
-const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
-
-/** Whether a request is answered from memory, and so can't hang. The FUSE layer asks this before the first stage (`isLocal`). */
-const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | undefined): boolean => {
-	if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
-	if (nodeid === ROOT_NODE) {
-		if (opcode === OPCODE.GETATTR) return true;
-		if (name !== undefined && isVirtualName(nodeid, name)) return true;
-	}
-	if (ENDS.has(opcode)) return false;
-	return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
-};
-
 /** A stage answers the requests that are its business, and hands all others to the next one. */
 type Stage = (next: FilesystemOps) => FilesystemOps;
 
@@ -86,6 +71,12 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const parts = partsOf(options);
 	const {ctx, inoOf} = parts;
 	const {guard} = ctx;
+	// The FUSE layer asks this before the first stage.
+	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
+		freshness.begin();
+		guard.memoryOnly = isInMemory(guard, opcode, nodeid, name);
+		return guard.memoryOnly;
+	};
 	const stages: readonly Stage[] = [
 		// Users can't take the last handles and locks from root.
 		next => withHandleLimits(next, handles),
@@ -105,7 +96,22 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withChanges(next, listenersOf(options, parts)),
 	];
 	// At the bottom, each mutation passes the gate (guard.ts) and becomes the same system call in the private mount (passthrough/).
-	return stages.reduceRight((next, stage) => stage(next), passthrough(options, ctx));
+	return stages.reduceRight((next, stage) => stage(next), {...passthrough(options, ctx), isLocal});
+};
+
+/** Requests that release something. They must do so even while all others are answered from memory. */
+const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
+const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
+
+/** Whether a request is answered from memory, and so can't hang. */
+const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | undefined): boolean => {
+	if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
+	if (nodeid === ROOT_NODE) {
+		if (opcode === OPCODE.GETATTR) return true;
+		if (name !== undefined && isVirtualName(nodeid, name)) return true;
+	}
+	if (ENDS.has(opcode)) return false;
+	return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
 };
 
 /** Refuses users other than root a further handle (ENFILE) or POSIX lock (ENOLCK) when the table is nearly full. */
@@ -165,8 +171,7 @@ const listenersOf = ({tables, freshness}: FilesystemOptions, {ctx, asked, inoOf}
 	};
 };
 
-const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): FilesystemOps => {
-	const {guard} = ctx;
+const passthrough = ({tables}: FilesystemOptions, ctx: Context): Omit<FilesystemOps, 'isLocal'> => {
 	const {inodes, handles, directories} = tables;
 
 	const forget = (nodeid: number, count: number): void => {
@@ -186,11 +191,6 @@ const passthrough = ({tables, freshness}: FilesystemOptions, ctx: Context): File
 		...directoryOperations(ctx),
 		...xattrOperations(ctx),
 		...lockOperations(ctx),
-		isLocal(opcode, nodeid, _fh, name) {
-			freshness.begin();
-			guard.memoryOnly = isInMemory(guard, opcode, nodeid, name);
-			return guard.memoryOnly;
-		},
 		forget,
 		undo(given) {
 			if (given.nodeid !== undefined && !isVirtualNode(given.nodeid)) forget(given.nodeid, 1);

@@ -3,82 +3,9 @@ import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {msSince, steadyMs} from '../steady-clock.ts';
-import {HANDLES_MAX, SLOT_MASK} from './tables/handle-layout.ts';
 import {type InodeTable, pathOf, type Where} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
-
-// Counts the writes through each open handle in shared memory. Together they make one record of the journal.
-
-const WORDS = 8;
-const COUNT = 0;
-const UID = 1;
-const PID = 2;
-/** Time of the first write, as `steadyMs`. */
-const SINCE = 3;
-/** Bytes written, 64 bits, at words 4 and 5. */
-const BYTES_64 = 2;
-
-/** A handle that stays open gets a record when its first unrecorded write is this old. */
-const OPEN_HANDLE_MS = 5000;
-
-export const createWriteCounts = (): SharedArrayBuffer =>
-	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
-
-interface WritingProcess {
-	readonly uid: number;
-	readonly pid: number;
-}
-
-/** The caller is that of the first write: another process may close the handle. */
-export interface Writes extends WritingProcess {
-	readonly count: number;
-	readonly bytes: number;
-}
-
-export class WriteCounts {
-	readonly #words: Int32Array;
-	readonly #bytes: BigInt64Array;
-
-	constructor(buffer: SharedArrayBuffer) {
-		this.#words = new Int32Array(buffer);
-		this.#bytes = new BigInt64Array(buffer);
-	}
-
-	/** @returns whether a record is due although the handle is still open */
-	add(fh: number, bytes: number, caller: WritingProcess): boolean {
-		const at = (fh & SLOT_MASK) * WORDS;
-		const words = this.#words;
-		Atomics.add(this.#bytes, at / 2 + BYTES_64, BigInt(bytes));
-		const isFirst = Atomics.load(words, at + COUNT) === 0;
-		// Before it is counted: another thread may take the writes at once.
-		if (isFirst) this.#begin(at, caller);
-		if (Atomics.add(words, at + COUNT, 1) > 0)
-			return msSince(Atomics.load(words, at + SINCE)) >= OPEN_HANDLE_MS;
-		// The earlier ones were taken meanwhile.
-		if (!isFirst) this.#begin(at, caller);
-		return false;
-	}
-
-	#begin(at: number, {uid, pid}: WritingProcess): void {
-		Atomics.store(this.#words, at + UID, uid | 0);
-		Atomics.store(this.#words, at + PID, pid);
-		Atomics.store(this.#words, at + SINCE, steadyMs());
-	}
-
-	/** Returns the writes since the last call, and resets the counts. Of several threads, one gets them. */
-	take(fh: number): Writes | undefined {
-		const at = (fh & SLOT_MASK) * WORDS;
-		const count = Atomics.exchange(this.#words, at + COUNT, 0);
-		if (count === 0) return undefined;
-		return {
-			count,
-			bytes: Number(Atomics.exchange(this.#bytes, at / 2 + BYTES_64, 0n)),
-			uid: Atomics.load(this.#words, at + UID) >>> 0,
-			pid: Atomics.load(this.#words, at + PID),
-		};
-	}
-}
+import {type WriteCounts} from './tables/write-counts.ts';
 
 /** How long a process's name is cached: the kernel reuses process ids. */
 const COMMAND_MAX_AGE_MS = 2000;

@@ -170,6 +170,7 @@ export class Changes {
 		return untilAtRest(this.#o, progress);
 	}
 
+	/** @param planner `planServe` or `planRetire`, with what was asked for */
 	async #attempt({progress, signal}: Asker, planner: (o: ClusterObservation) => PlanResult): Promise<Plan> {
 		const observed = await this.observe();
 		if (signal?.aborted === true)

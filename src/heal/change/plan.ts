@@ -1,6 +1,6 @@
 /**
  * The parts of a change of the server set: the steps as data, what a planner looks at, and what it answers; then the conditions and last
- * steps that several changes have in common. Pure. The lists of steps are in plan-serve.ts and plan-retire.ts; changes.ts runs them.
+ * steps that several changes have in common. Pure. The lists of steps are in plan-serve.ts and plan-retire.ts; execute.ts runs them.
  */
 import {type HekafsErrorCode} from '../../errors.ts';
 import {type ChangeIntent, type SetChange} from '../../membership/change.ts';

@@ -1,11 +1,11 @@
-/** The steps of a change of the server set: each does one thing. A plan (plan.ts) says which steps run, and in which order. */
+/** The steps of a change of the server set: each does one thing. plan-serve.ts and plan-retire.ts say which run, and in which order. */
 import {randomBytes} from 'node:crypto';
 import {describeError, errorCodeOf, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasQuorum, sameSet, type ServerSet, setIdOf} from '../../membership/server-set.ts';
 import {afterAccepts, type Answer, type Answers, type Ask} from '../../membership/vote.ts';
-import {remember, retiredState, switchTo, untilAgreed} from '../adopt.ts';
+import {remember, retiredState, serveAdopted, switchTo, untilAgreed} from '../adopt.ts';
 import {requireLocksTaken} from '../all-ready.ts';
 import {type Node} from '../node.ts';
 import {type Step} from './plan.ts';
@@ -14,7 +14,6 @@ import {
 	dropBrick,
 	fence,
 	prepare as prepareHere,
-	serveAdopted,
 	startChanged,
 	startHealingFenced,
 	whereKept,
@@ -390,20 +389,6 @@ const blamesAmong = async (
 	return (await Promise.all(servers.map(blames))).reduce((sum, n) => sum + n, 0);
 };
 
-/**
- * Self-heal daemons that don't know the joining server would remove the mark of its brick, so they end before it is marked. Other servers
- * are asked to `start` their bricks, which run already: that request also ends the self-heal daemon.
- */
-const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
-	const {node} = context;
-	await Promise.all(
-		servers.map(async server => {
-			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
-			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
-		}),
-	);
-};
-
 const startHealing = async (
 	context: ChangeContext,
 	servers: readonly NodeUuid[],
@@ -416,6 +401,20 @@ const startHealing = async (
 				? startHealingFenced(node, changeOf(context), isDead)
 				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}, secretOf(context)),
 		),
+	);
+};
+
+/**
+ * Self-heal daemons that don't know the joining server would remove the mark of its brick, so they end before it is marked. Other servers
+ * are asked to `start` their bricks, which run already: that request also ends the self-heal daemon.
+ */
+const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
+	const {node} = context;
+	await Promise.all(
+		servers.map(async server => {
+			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
+			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
+		}),
 	);
 };
 

@@ -24,7 +24,7 @@ import {LateOpens} from '../caches/late-opens.ts';
 import {createLeftCells, RenamedAway} from '../passthrough/renamed-away.ts';
 import {createToldCells, CachedAttributes} from '../caches/memory-opens.ts';
 import {createVersionBuffers, VersionTable} from './version-table.ts';
-import {createWriteCounts, WriteCounts} from '../recorder.ts';
+import {createWriteCounts, WriteCounts} from './write-counts.ts';
 
 /** Inodes that the kernel may reference at a time; more give ENFILE. Untouched memory costs nothing. */
 const NODES_MAX = 1 << 20;

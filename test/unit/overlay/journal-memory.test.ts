@@ -3,7 +3,7 @@ import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
 import {createVersionBuffers, VERSIONS_MAX, VersionTable} from '../../../src/overlay/tables/version-table.ts';
-import {createWriteCounts, WriteCounts} from '../../../src/overlay/recorder.ts';
+import {createWriteCounts, WriteCounts} from '../../../src/overlay/tables/write-counts.ts';
 
 const RING_URL = new URL('../../../src/overlay/tables/journal-ring.js', import.meta.url).href;
 
