@@ -29,7 +29,7 @@ export interface ChangedFile {
 	readonly isMade: boolean;
 }
 
-export type NameChange = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
+export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
 
 export const createChangedRing = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_WORDS * 4 + ENTRIES * ENTRY_BYTES);
@@ -47,7 +47,7 @@ export class ChangedRing {
 	}
 
 	/** Something was changed, made or removed at a path from the root; null: somewhere. Any thread; never waits. */
-	noteName(path: Uint8Array | null, {isRenamed = false, isMade = false}: NameChange = {}): void {
+	noteName(path: Uint8Array | null, {isRenamed = false, isMade = false}: NameReport = {}): void {
 		this.#note(0n, path, isRenamed, isMade);
 	}
 

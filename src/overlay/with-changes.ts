@@ -2,7 +2,7 @@
  * Reports each change on the mount before the client gets its answer. The listeners are the caches of this node (ADR-0040, ADR-0071), the
  * journal, and the copy that serves reads without a quorum.
  */
-import {type ChangedRing, type NameChange} from '../copy/changed-ring.ts';
+import {type ChangedRing, type NameReport} from '../copy/changed-ring.ts';
 import {type Caller, type FilesystemOps, type SetAttr} from '../fuse/filesystem.ts';
 import {type FileState, type Operation} from '../journal/format.ts';
 import {isOfLocks} from '../journal/log.ts';
@@ -194,7 +194,7 @@ class ChangeNotifier {
 	}
 
 	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
-	copyName(result: unknown, path: Buffer | null, change?: NameChange): void {
+	copyName(result: unknown, path: Buffer | null, change?: NameReport): void {
 		if (isDone(result)) this.#l.copy.noteName(path, change);
 	}
 

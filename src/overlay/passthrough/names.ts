@@ -172,6 +172,9 @@ const isHalfDone = (first: Tried, now: Tried): boolean =>
 	now.source.ino === first.source.ino &&
 	now.source.ino !== first.target.ino;
 
+const hasMoved = (before: Tried, now: Tried): boolean =>
+	before.source.ino !== 0n && now.target.ino === before.source.ino;
+
 export const nameOperations = (ctx: Context): NameOperations => {
 	const {guard, nodes, inodes} = ctx;
 	/** The file that a killed process knew under the name. The kernel had looked the name up before it asked for the change. */
@@ -297,6 +300,13 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			: undefined;
 		let first = tried;
 		let wasDenied = false;
+		/** Servers that lack the file deny it, also when another one has renamed it. That counts as a lost answer. (ADR-0076) */
+		const doubted = (answer: number, {source}: Tried): number => {
+			if (!nodes.mayDeny || source.ino === 0n || (answer !== -ERRNO.ENOENT && answer !== -ERRNO.ESTALE))
+				return answer;
+			wasDenied = true;
+			return -ERRNO.ENOTCONN;
+		};
 		/** Whether a killed process had done the rename, and had noted that; undefined: that can't be told. */
 		const wasNoted = ({source, target}: Tried): boolean | undefined => {
 			if (!isOfKilled || tried === undefined) return false;
@@ -341,11 +351,14 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				inBoth(generation, (fd, newFd) => {
 					const rename = (before: Tried | number): number => {
 						if (typeof before === 'number') return before;
+						// A heal has completed an earlier try since it was inspected.
+						if (tried !== undefined && before.source.ino === 0n && hasMoved(tried, before))
+							return -ERRNO.ENOTCONN;
 						tried = before;
 						isOfKilled = false;
 						first ??= before;
 						if ((flags & RENAME.EXCHANGE) === 0 && isHalfDone(first, before)) {
-							const result = nodes.confirmed(unlinkat(fd, from.name, 0), fd, from.name);
+							const result = doubted(unlinkat(fd, from.name, 0), before);
 							return result < 0 ? result : moved(first, generation, fd, newFd);
 						}
 						const {source, target} = before;
@@ -354,10 +367,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 							if (made < 0) return made;
 						}
 						if ((flags & RENAME.EXCHANGE) === 0) stayOpen(target, generation);
-						const answer = renameat2(fd, from.name, newFd, to.name, flags);
-						// Servers that lack the file say ENOENT, also when another one has renamed it. (ADR-0076)
-						wasDenied = answer === -ERRNO.ENOENT && nodes.mayDeny && source.ino !== 0n;
-						const result = wasDenied ? -ERRNO.ENOTCONN : answer;
+						const result = doubted(renameat2(fd, from.name, newFd, to.name, flags), before);
 						// If the answer was lost, some server may have done the rename. A file with more names may rightly have both of
 						// these.
 						const isFile = !source.isDirectory && (flags & RENAME.EXCHANGE) === 0;
@@ -379,10 +389,9 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					const noted = wasNoted(now);
 					if (noted !== false) return noted === true ? 0 : UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
-					const hasMoved = now.target.ino === tried.source.ino && tried.source.ino !== 0n;
 					// The ENOENT may have been true: another node has won the same rename, or has taken the file elsewhere.
-					if (wasDenied) return hasMoved ? UNKNOWN : NOT_DONE;
-					return hasMoved ? moved(tried, generation, fd, newFd) : UNKNOWN;
+					if (wasDenied) return hasMoved(tried, now) ? UNKNOWN : NOT_DONE;
+					return hasMoved(tried, now) ? moved(tried, generation, fd, newFd) : UNKNOWN;
 				}),
 		);
 	};
