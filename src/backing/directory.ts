@@ -716,11 +716,18 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Sets one number in a changelog of this brick's copy.
+	 * Sets one number in a changelog of this brick's copy, if it is still that file: a user may have put another one in its place.
 	 * @param place where it is, in bytes
 	 */
-	async setChangelog(path: Uint8Array, name: string, place: number, count: number): Promise<void> {
+	async setChangelog(
+		path: Uint8Array,
+		ino: string,
+		name: string,
+		place: number,
+		count: number,
+	): Promise<void> {
 		const done = await this.#at(path, async full => {
+			if (!(await hasIno(full, ino))) return 0;
 			const value = Buffer.alloc(CHANGELOG_BYTES);
 			await pooled.lgetxattr(cstring(full), cstring(name), value, value.length);
 			value.writeUInt32BE(count, place);

@@ -209,8 +209,8 @@ class MountedBricks implements SingleBricks {
 		);
 	}
 
-	async setChangelog(file: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
-		const args = [bytesOf(file), changelogOf(blamed), PLACES[part], count] as const;
+	async setChangelog(file: string, ino: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
+		const args = [bytesOf(file), ino, changelogOf(blamed), PLACES[part], count] as const;
 		await this.#brickOf(on).backing.call('setChangelog', [...args], {timeoutMs: LOOK_TIMEOUT_MS});
 	}
 

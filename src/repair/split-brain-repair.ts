@@ -62,7 +62,8 @@ export interface SingleBricks extends AsyncDisposable {
 	told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<CopyHistories>;
 	/** Puts a copy into the quarantine. It is on the disk when this resolves. */
 	keep(loser: Loser): Promise<void>;
-	setChangelog(path: string, step: ChangelogStep): Promise<void>;
+	/** Does nothing if the path leads to another inode by now. */
+	setChangelog(path: string, ino: string, step: ChangelogStep): Promise<void>;
 	remove(path: string, copy: ServerCopy): Promise<void>;
 	/** Renames another file on the server of that copy to the copy's name, which removes the copy. */
 	replace(path: string, copy: ServerCopy, by: string): Promise<void>;
@@ -92,6 +93,7 @@ export interface ConflictPlan {
 /** A symbolic link that GlusterFS fails to make on some server, and the steps that make it possible. */
 interface UnmadeLink {
 	readonly path: string;
+	readonly ino: string;
 	readonly steps: readonly ChangelogStep[];
 }
 
@@ -155,7 +157,7 @@ const contradictionsAt = async (
 		if (above || isMachinery(path) || found.length >= FINDINGS_MAX) return;
 		const copies = await bricks.copies(path);
 		const steps = unmadeLinkSteps(copies, bricks.servers);
-		if (steps.length > 0) links.push({path, steps});
+		if (steps.length > 0) links.push({path, ino: copies[0]!.ino, steps});
 		const unmerged = copies.length > 0 && copies.every(isDirectory) && blameEachOther(copies, 'entries');
 		const conflicts = conflictsAmong(copies);
 		for (const conflict of conflicts) {
@@ -210,9 +212,9 @@ export class SplitBrainRepair {
 		if (!isExplained) await this.#logStalled(bricks, set, paths);
 		const {findings, links, told} = isExplained ? first : await this.#lookByName(bricks, set, paths, wanted);
 		this.#tell(findings);
-		for (const {path, steps} of links) {
+		for (const {path, ino, steps} of links) {
 			node.ports.log(`heal: ${shown(path)}, a symbolic link, can be made on all servers now`);
-			for (const step of steps) await bricks.setChangelog(path, step);
+			for (const step of steps) await bricks.setChangelog(path, ino, step);
 		}
 		for (const finding of findings) {
 			if (finding.resolution === undefined) continue;
@@ -305,7 +307,8 @@ export class SplitBrainRepair {
 			await bricks.keep({path, resolution, copy, version, winnerVersion: told.versions.get(winner)});
 		}
 		if (conflict.kind === 'data' || conflict.kind === 'metadata') {
-			for (const step of preferSteps(conflict.kind, winner, copies)) await bricks.setChangelog(path, step);
+			for (const step of preferSteps(conflict.kind, winner, copies))
+				await bricks.setChangelog(path, winner.ino, step);
 			return;
 		}
 		const others = copies.filter(({ino}) => ino !== winner.ino);

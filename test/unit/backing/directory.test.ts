@@ -268,3 +268,18 @@ test('removeIfSame goes by its inode number; a directory when it is empty', asyn
 	t.deepEqual((await readdir(root)).toSorted(), ['.hekafs', 'other-name']);
 	t.deepEqual(await readdir(join(root, '.hekafs')), []);
 });
+
+test('setChangelog: a file that has taken the name since it was looked at is left alone', async t => {
+	const root = await mkdtemp(join(tmpdir(), 'hekafs-backing-'));
+	t.teardown(async () => rm(root, {recursive: true, force: true}));
+	for (const name of ['f', 'next']) await writeFile(join(root, name), '');
+	await using backing = openBacking({root});
+	const [path, attribute] = [Buffer.from('f'), 'user.changelog'];
+	const look = async () => (await backing.call('copyOf', [path, [attribute]], T))!;
+	const {ino} = await look();
+	await backing.call('setChangelog', [path, ino, attribute, 4, 1], T);
+	t.deepEqual((await look()).changelogs, ['000000000000000100000000']);
+	await rename(join(root, 'next'), join(root, 'f'));
+	await backing.call('setChangelog', [path, ino, attribute, 4, 1], T);
+	t.deepEqual((await look()).changelogs, [null]);
+});
