@@ -2,6 +2,7 @@
 import test from 'ava';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 /** Every way to change something; `$M/f` is a file, `$M/d` a directory, file descriptor 5 is open for writing on `$M/f`. */
 const MUTATIONS: readonly (readonly [string, string])[] = [
@@ -100,6 +101,42 @@ test.serial('while the gate is switching mutations wait for it, and reads do not
 		{writeWaitMs: 9000},
 	);
 });
+
+test.serial(
+	'while servers heal, a name that a file has left and that comes back never leads to it',
+	async t => {
+		await withOverlay(
+			t,
+			async ({tell, ok, sh, stats}) => {
+				/** @param count how many of its requests the writer has sent when `meanwhile` runs */
+				const writeAtClosedGate = async (name: string, count: number, meanwhile = 'true'): Promise<void> => {
+					await tell({do: 'switch'});
+					await ok('stat $M/d');
+					const {requests} = await stats();
+					const written = ok(`echo next >$M/d/${name}`);
+					await waitFor(async () => (await stats()).requests >= requests + count, {what: 'the writer waits'});
+					await ok(meanwhile);
+					await tell({do: 'degrade'});
+					await written;
+				};
+				await ok('mkdir $M/d; cd $M/d; for f in kept early late; do echo live >$f.new; mv $f.new $f; done');
+				await tell({do: 'degrade'});
+				// The name can't be removed.
+				await ok('ln $B/d/kept $B/d/kept.new; chattr +i $B/d');
+				const refused = await sh('echo next >$M/d/kept.new; chattr -i $B/d');
+				t.regex(refused.stderr, /not connected/);
+
+				// It is back, and the gate is closed at the LOOKUP.
+				await ok('ln $B/d/early $B/d/early.new');
+				await writeAtClosedGate('early.new', 1);
+				// It comes back between LOOKUP and CREATE, which waits at the gate.
+				await writeAtClosedGate('late.new', 2, 'ln $B/d/late $B/d/late.new');
+				t.is(await ok('cd $B/d; cat kept early late early.new late.new'), 'live\nlive\nlive\nnext\nnext');
+			},
+			{attrTimeoutMs: 600_000, writeWaitMs: 600_000},
+		);
+	},
+);
 
 test.serial('a mutation waits no longer than it may for a gate that is switching', async t => {
 	await withOverlay(

@@ -341,13 +341,13 @@ export class Scan {
 		return undefined;
 	}
 
-	/** Whether a name that a lookup has not found may exist: the listing has it, or fails. */
+	/** Whether a name that a lookup has not found may exist: the listing has it, or fails although the directory is there. */
 	async #isDenied(directory: DirectoryPair, name: string): Promise<boolean> {
 		if (this.#o.isHealed()) return false;
 		directory.listed ??= namesIn(directory.source).then(names => new Set(names));
 		return directory.listed.then(
 			names => names.has(name),
-			() => true,
+			(error: unknown) => !isGone((error as NodeJS.ErrnoException).errno ?? 0),
 		);
 	}
 

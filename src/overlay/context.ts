@@ -205,6 +205,12 @@ export class Context {
 		return place !== undefined && (place.parent !== parent || !place.name.equals(name));
 	}
 
+	/** Whether GlusterFS has restored this name, which the file in `statx` had lost by a rename. It does so only while it heals. (ADR-0062) */
+	isBack(parent: number, name: Buffer): boolean {
+		if (this.statx.readUInt32LE(STATX.nlink) <= 1 || this.guard.isHealed) return false;
+		return this.left.has(this.statx.readBigUInt64LE(STATX.ino), {parent, name}, this.guard.wholeAtS);
+	}
+
 	/** Answers a LOOKUP from memory if the backing lacked the name a moment ago. @returns undefined: ask the backing */
 	stillAbsent(parent: number, name: Buffer): Entry | undefined {
 		const reuse = this.inodes.reuseOf(parent);

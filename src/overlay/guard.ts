@@ -143,6 +143,11 @@ export class Guard {
 	}
 
 	/** As in `GateReader`. */
+	get isHealed(): boolean {
+		return this.#gate.isHealed;
+	}
+
+	/** As in `GateReader`. */
 	get wholeAtS(): number {
 		return this.#gate.wholeAtS;
 	}

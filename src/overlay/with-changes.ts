@@ -55,6 +55,7 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 	rename(caller, parent, name, newParent, newName, flags) {
 		const paths = {path: changes.pathAt(parent, name), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.rename(caller, parent, name, newParent, newName, flags));
+		changes.mayBeDone(result);
 		changes.record(caller, (flags & RENAME.EXCHANGE) === 0 ? 'rename' : 'exchange', result, paths);
 		changes.copyName(result, paths.to, {isRenamed: true, isMade: true});
 		changes.copyName(result, paths.path, {isRenamed: true});
@@ -191,6 +192,11 @@ class ChangeNotifier {
 	answered<T>(result: T): T {
 		if (CONTRADICTIONS.has(result)) this.#l.freshness.invalidateAfterLock();
 		return result;
+	}
+
+	/** After EIO the names may be other than this node remembers. */
+	mayBeDone(result: number): void {
+		if (result === -ERRNO.EIO) this.#l.freshness.invalidateAfterLock();
 	}
 
 	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */

@@ -183,7 +183,10 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 			withNode(parent, directory => {
 				const record = view.recordAt(directory, name);
 				if (record === -ENOENT) return absent(parent, name);
-				return typeof record === 'number' ? record : entryOf(record.statx, parent, name);
+				if (typeof record === 'number') return record;
+				ctx.statx.fill(0).set(record.statx);
+				// A writer may wait at the gate, and then opens the file that it was given here.
+				return ctx.isBack(parent, name) ? -ENOENT : ctx.entry(parent, name);
 			}),
 
 		getattr: (_caller, nodeid) => withNode(nodeid, () => ctx.attrReply(nodeid)),

@@ -160,8 +160,9 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		if (found < 0) return nodes.confirmed(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
-		// After ESTALE the kernel looks the name up again. It then treats another type as what it is, and the lookup waits for a former dentry.
-		const mayOpen = result === 0 && isFile && !ctx.hasFormerDentry(parent, name);
+		// After ESTALE the kernel looks the name up again. It then treats another type as what it is. The lookup waits for a former dentry, and
+		// removes a name that is back.
+		const mayOpen = result === 0 && isFile && !ctx.hasFormerDentry(parent, name) && !ctx.isBack(parent, name);
 		const fd =
 			result < 0 ? result : mayOpen ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
 		close(found);

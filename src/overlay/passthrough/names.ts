@@ -351,9 +351,11 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				inBoth(generation, (fd, newFd) => {
 					const rename = (before: Tried | number): number => {
 						if (typeof before === 'number') return before;
-						// A heal has completed an earlier try since it was inspected.
-						if (tried !== undefined && before.source.ino === 0n && hasMoved(tried, before))
+						// Since an earlier try was inspected, a heal has completed it, or another node has done the same.
+						if (tried !== undefined && before.source.ino === 0n && hasMoved(tried, before)) {
+							wasDenied = true;
 							return -ERRNO.ENOTCONN;
+						}
 						tried = before;
 						isOfKilled = false;
 						first ??= before;
@@ -381,8 +383,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 						? directoryRenames.alone(generation, () => rename(look(fd, newFd, true)))
 						: rename(seen);
 				}),
-			generation =>
-				inBoth(generation, (fd, newFd) => {
+			generation => {
+				const fate = inBoth(generation, (fd, newFd): MutationFate<number> => {
 					if (tried === undefined) return NOT_DONE;
 					const now = look(fd, newFd, true);
 					if (typeof now === 'number') return now;
@@ -392,23 +394,24 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					// The ENOENT may have been true: another node has won the same rename, or has taken the file elsewhere.
 					if (wasDenied) return hasMoved(tried, now) ? UNKNOWN : NOT_DONE;
 					return hasMoved(tried, now) ? moved(tried, generation, fd, newFd) : UNKNOWN;
-				}),
+				});
+				// One of the directories is gone. The next try says ESTALE, too, and the kernel walks the paths again.
+				return wasDenied && fate === -ERRNO.ESTALE ? NOT_DONE : fate;
+			},
 		);
-	};
-
-	/** Whether GlusterFS has restored a name that the file had lost by a rename. It does so only while it heals. (ADR-0062) */
-	const isBack = ({nodeid, statx}: Entry, place: Dentry): boolean => {
-		if (nodeid === 0 || statx.readUInt32LE(STATX.nlink) <= 1) return false;
-		return guard.view().unhealed && ctx.left.has(statx.readBigUInt64LE(STATX.ino), place, guard.wholeAtS);
 	};
 
 	return {
 		lookup(caller, parent, name) {
 			const entry = lookUp(caller, parent, name);
-			if (typeof entry === 'number' || !isBack(entry, {parent, name})) return entry;
+			if (typeof entry === 'number' || entry.nodeid === 0 || !ctx.isBack(parent, name)) return entry;
 			inodes.forget(entry.nodeid, 1);
 			remove(parent, name, 0, entry.statx.readBigUInt64LE(STATX.ino));
-			return lookUp(caller, parent, name);
+			const again = lookUp(caller, parent, name);
+			if (typeof again === 'number' || again.nodeid === 0 || !ctx.isBack(parent, name)) return again;
+			// The removal has failed, or a heal has undone it. Whoever writes to this name would change the file at its new one.
+			inodes.forget(again.nodeid, 1);
+			return -ERRNO.ENOTCONN;
 		},
 
 		symlink: (caller, parent, name, target) =>

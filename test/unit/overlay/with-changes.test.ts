@@ -115,3 +115,9 @@ test('the journal and the copy hear of each change; of one that failed only the 
 	reading.ops.open(CALLER, 2, O.RDONLY, false);
 	t.deepEqual(reading.told, []);
 });
+
+test('after a rename that may have been done, names are looked up again', t => {
+	const {freshness, ops} = setUp(-ERRNO.EIO);
+	ops.rename(CALLER, 1, NAME, 1, Buffer.from('other'), 0);
+	t.false(freshness.isCurrent);
+});
