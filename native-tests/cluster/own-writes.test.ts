@@ -34,7 +34,7 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 		host.kill(host.processes('--process-name brick')[0]!.pid);
 	};
 	await h1.shell(
-		`cd ${ROOT}; chmod 751 .; mkdir d; for f in ${FILES.join(' ')}; do echo first >d/$f; done; echo 0 >n`,
+		`cd ${ROOT}; chmod 751 .; mkdir d; for f in ${FILES.join(' ')}; do echo first >d/$f; done; echo 0 >n; echo live >d/left`,
 	);
 	cluster.daemon(h3).signal('SIGTERM');
 	await untilSentinel(h1, 'degraded', true);
@@ -52,6 +52,8 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 	// The follower can't copy these, as if the quorum went in the moment after they were made.
 	await h1.run(['chattr', '+i', `${COPIED}/d`]);
 	try {
+		// The copy has this file under both names.
+		await h1.shell(`mv ${ROOT}/d/left ${ROOT}/live; until [ -e ${COPIED}/live ]; do sleep 0.05; done`);
 		await h1.shell(`cd ${ROOT}/d; echo >made; echo >new; mv new renamed; ln made linked`);
 		crash(h2);
 		await untilCopyServes(h1);
@@ -66,7 +68,11 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 	t.is(await h1.shell(`cd ${ROOT}/d; cat ${FILES.join(' ')}`), FILES.map(file => `own-${file}\n`).join(''));
 	t.is(await h1.readFile(`${ROOT}/n`), 'read\n');
 
-	await cluster.start(h2);
+	await Promise.all([
+		h1.shell(`cd ${ROOT}; until echo next >d/left; do cat live; sleep 0.05; done >/dev/null 2>&1`),
+		cluster.start(h2),
+	]);
+	t.is(await h1.shell(`cd ${ROOT}; cat live d/left`), 'live\nnext\n', 'its former name has led to the file');
 	await untilSentinel(h1, 'writable', true);
 	t.is(await h1.shell(`stat -c %a ${ROOT}`), '751\n', 'not the mode that the root had when it was mounted');
 	await h1.shell('cat >/run/writer.py', [], {input: WRITER});

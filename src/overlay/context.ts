@@ -6,7 +6,7 @@ import {type StateOfFile, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {NegativeLookups} from './caches/noted-names.ts';
 import {type Bindings} from './generations/bindings.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
-import {type CurrentRoot} from './generations/current-root.ts';
+import {copyOf, type CurrentRoot} from './generations/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS, DentryAges} from './caches/dentry-ages.ts';
 import {type Guard, pause} from './guard.ts';
@@ -166,10 +166,18 @@ export class Context {
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.reuseOf(nodeid);
 		this.#dentryAges.add(nodeid, this.freshness.nowMs, asker);
-		// Of a file's names only the last one can be checked later, so the kernel must not cache any of several.
-		const entryTimeoutMs = this.freshness.isShared && this.#hasHardLinks() ? 0 : this.times.entryTimeoutMs;
+		const entryTimeoutMs = this.#mayHaveOtherNames() ? 0 : this.times.entryTimeoutMs;
 		// Not spread: V8 would build the object property by property, which took more than 2 µs of each LOOKUP.
 		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs};
+	}
+
+	/**
+	 * Of a file's names only the last one can be checked later, so the kernel must not cache any of several. The copy may have a renamed file
+	 * under both names.
+	 */
+	#mayHaveOtherNames(): boolean {
+		if (copyOf(this.root.generation) !== 0) return !this.#isDirectory();
+		return this.freshness.isShared && this.#hasHardLinks();
 	}
 
 	/** Of the file in `statx`. */
