@@ -250,14 +250,6 @@ export class Loop {
 		return givesWayTo(sets, node.state!.filesystemId);
 	}
 
-	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
-	get #isLookRecent(): boolean {
-		const {node} = this.#options;
-		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
-		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
-		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
-	}
-
 	#takeTurn(): void {
 		if (this.#stopping) return;
 		if (this.#turning !== undefined) {
@@ -309,6 +301,14 @@ export class Loop {
 		this.#moveGate();
 		void this.#countHeals();
 		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
+	}
+
+	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
+	get #isLookRecent(): boolean {
+		const {node} = this.#options;
+		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
+		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
+		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
 	}
 
 	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
@@ -366,6 +366,7 @@ export class Loop {
 		this.#again = true;
 	}
 
+	/** `#areServersHealthy` is what discovery has heard from them. `#isLate` marks an idle node that has just followed a change. */
 	async #countHeals(): Promise<void> {
 		const {current, ports, state} = this.#options.node;
 		const set = current?.set;

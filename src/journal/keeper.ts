@@ -108,9 +108,13 @@ export class JournalKeeper {
 		this.#o.release();
 	}
 
-	/** Whether the second counter is of a later run than the first. Each run has segments of its own: readers tell runs apart by them. */
-	#isNextRun(before: number, counter: number): boolean {
-		return before <= this.#o.start && counter > before + OUT_OF_ORDER;
+	#take(): void {
+		for (const payload of this.#o.drain()) {
+			const entry = decodeEntry(payload);
+			if (entry.kind === 'record' && this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
+		}
+		// Threads may add their records in another order than they took the counters.
+		this.#pending.sort((a, b) => a.counter - b.counter);
 	}
 
 	#nextBatch(): readonly JournalRecord[] {
@@ -119,13 +123,9 @@ export class JournalKeeper {
 		return next < 0 ? batch : batch.slice(0, next);
 	}
 
-	#take(): void {
-		for (const payload of this.#o.drain()) {
-			const entry = decodeEntry(payload);
-			if (entry.kind === 'record' && this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
-		}
-		// Threads may add their records in another order than they took the counters.
-		this.#pending.sort((a, b) => a.counter - b.counter);
+	/** Whether the second counter is of a later run than the first. Each run has segments of its own: readers tell runs apart by them. */
+	#isNextRun(before: number, counter: number): boolean {
+		return before <= this.#o.start && counter > before + OUT_OF_ORDER;
 	}
 
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
