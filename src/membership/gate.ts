@@ -37,7 +37,7 @@ const UNHEALED = 8;
 const WHOLE_AT = 9;
 const CELLS = 10;
 
-/** How long an open gate stays open without renewal; then it is `switching`. The loop renews it at each turn, about once a second. */
+/** How long an open gate stays open without renewal; then it is `switching`. The loop renews it at each turn, every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
 
 export const createGateBuffer = (): SharedArrayBuffer =>
