@@ -59,6 +59,16 @@ test('it remembers when the filesystem was last whole', t => {
 	t.true(reader.wholeAtS >= beganS);
 });
 
+test('only an open gate can say that all is healed', t => {
+	const {gate, reader} = gateAt({now: 0});
+	gate.set(open);
+	t.false(reader.isHealed);
+	gate.set({...open, state: 'switching', unhealed: false});
+	t.false(reader.isHealed, 'a silent server may be why it is closed');
+	gate.set({...open, unhealed: false});
+	t.true(reader.isHealed);
+});
+
 test('the lease: an open gate that nobody renews closes by itself', t => {
 	const clock = {now: 2 ** 31 - 100};
 	const {gate, reader} = gateAt(clock);
