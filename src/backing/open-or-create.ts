@@ -12,10 +12,10 @@ import {O} from '../posix/files.ts';
 /** For names that come and go between two looks. */
 export const ATTEMPTS = 8;
 
-/** @returns whether the file's directory lists it, or a negative errno; a missing directory lists nothing */
-const isListed = (path: string): boolean | number => {
+/** @returns whether the directory lists the name, or a negative errno; a missing directory lists nothing */
+export const isListed = (directory: string, name: Buffer): boolean | number => {
 	try {
-		return readdirSync(dirname(path)).includes(basename(path));
+		return readdirSync(directory, {encoding: 'buffer'}).some(each => each.equals(name));
 	} catch (error) {
 		const errno = (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
 		return errno === -ERRNO.ENOENT ? false : errno;
@@ -32,7 +32,7 @@ export const openOrCreate = (path: string, open: (flags: number) => number): num
 	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
 		const found = open(0);
 		if (found !== -ERRNO.ENOENT) return found;
-		const listed = isListed(path);
+		const listed = isListed(dirname(path), Buffer.from(basename(path)));
 		if (typeof listed === 'number') return listed;
 		// The usual error for such a file.
 		result = listed ? -ERRNO.ENOTCONN : open(O.CREAT | O.EXCL);

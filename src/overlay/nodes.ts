@@ -1,5 +1,5 @@
 /** Finds descriptors of the backing for node numbers, and checks that each is the node's file. */
-import {readdirSync} from 'node:fs';
+import {isListed} from '../backing/open-or-create.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
@@ -82,15 +82,6 @@ const findName = (directory: number, isIt: (name: CString) => boolean): CString 
 	}
 	close(fd);
 	return found;
-};
-
-/** @returns whether the directory lists the name, or a negative errno */
-const isListed = (directory: number, name: Buffer): boolean | number => {
-	try {
-		return readdirSync(`/proc/self/fd/${directory}`, {encoding: 'buffer'}).some(each => each.equals(name));
-	} catch (error) {
-		return (error as NodeJS.ErrnoException).errno ?? -ERRNO.EIO;
-	}
 };
 
 /** Whether cached names and attributes may be older than the last lock. */
@@ -223,9 +214,9 @@ export class Nodes {
 	 */
 	confirmed(result: number, directory: number, name: Buffer): number {
 		if (result !== -ENOENT || !this.mayDeny) return result;
-		const listed = isListed(directory, name);
-		// The numbers: the directory itself is gone.
-		return listed === false || listed === -ENOENT || listed === -ESTALE ? result : -ENOTCONN;
+		const listed = isListed(`/proc/self/fd/${directory}`, name);
+		// ESTALE: the directory itself is gone.
+		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
 	}
 
 	/** Attributes of a descriptor, no older than the last lock on this node. */
