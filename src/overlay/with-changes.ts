@@ -55,7 +55,7 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 	rename(caller, parent, name, newParent, newName, flags) {
 		const paths = {path: changes.pathAt(parent, name), to: changes.pathAt(newParent, newName)};
 		const result = changes.locked(ops.rename(caller, parent, name, newParent, newName, flags));
-		changes.mayBeDone(result);
+		changes.invalidateIfUnknown(result);
 		changes.record(caller, (flags & RENAME.EXCHANGE) === 0 ? 'rename' : 'exchange', result, paths);
 		changes.copyName(result, paths.to, {isRenamed: true, isMade: true});
 		changes.copyName(result, paths.path, {isRenamed: true});
@@ -194,8 +194,8 @@ class ChangeNotifier {
 		return result;
 	}
 
-	/** After EIO the names may be other than this node remembers. */
-	mayBeDone(result: number): void {
+	/** After EIO the change may have been made, so the names may be other than this node remembers. */
+	invalidateIfUnknown(result: number): void {
 		if (result === -ERRNO.EIO) this.#l.freshness.invalidateAfterLock();
 	}
 
