@@ -23,6 +23,8 @@ test('a reader who has found a file under its final name does not get it as the 
 		handles: {open: () => 5},
 		kept: {forget: () => undefined},
 		attrReply: () => 0,
+		isBack: (_parent: number, name: Buffer) => name.toString() === 'conf.new',
+		entry: () => 0,
 		toldAtMs: () => toldAtMs,
 		statx: Buffer.alloc(STATX_SIZE),
 	} as unknown as Context; // These operations use no other part of the overlay.
@@ -37,5 +39,7 @@ test('a reader who has found a file under its final name does not get it as the 
 	t.deepEqual(answers(OLD), [0, {fh: 5, openFlags: 0}, 1]);
 	toldAtMs = 0;
 	t.deepEqual(answers(NEW), answers(OLD), 'a file that was renamed after the kernel got its name is read');
+	const found = ['conf', 'conf.new'].map(name => copy.lookup(caller, ROOT_NODE, Buffer.from(name)));
+	t.deepEqual(found, [0, -ERRNO.ENOENT], 'a name that a heal has brought back leads nowhere');
 	t.is(descriptorsTo(copied.directory), 0, 'serving threads come and go, so none keeps a descriptor');
 });
