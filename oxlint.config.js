@@ -7,6 +7,7 @@ const LAYERS = [
 	'daemon',
 	'doctor',
 	'settings',
+	'trust',
 	'http',
 	'plugins',
 	'repair',
@@ -20,6 +21,7 @@ const LAYERS = [
 	'fuse',
 	'journal',
 	'backing',
+	'keys',
 	'programs',
 	'membership',
 	'posix',
@@ -36,7 +38,7 @@ const HOMES = {
 	'lru-cache': ['backing', 'copy', 'discovery', 'http'],
 	msgpackr: ['journal'],
 	'prom-client': ['http/metrics.ts'],
-	zod: ['membership', 'journal', 'heal', 'http', 'commands', 'daemon', 'settings', 'repair'],
+	zod: ['membership', 'journal', 'heal', 'http', 'commands', 'daemon', 'settings', 'repair', 'keys', 'trust'],
 };
 
 const importsOnly = (files, allowed, message) => ({

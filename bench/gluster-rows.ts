@@ -9,6 +9,8 @@ import {type ClientMount, mountGeneration, type ClientMountOptions} from '../src
 import {type Epoch, type FilesystemId, type NodeUuid} from '../src/membership/ids.ts';
 import {makeServerSet, type Server, type ServerSet} from '../src/membership/server-set.ts';
 import {brickVolfile, clientVolfile} from '../src/gluster/volfile.ts';
+import {type TlsFiles} from '../src/keys/key-store.ts';
+import {sharedKeyIn} from '../test/support/keys.ts';
 import {run} from '../native-tests/support/child.ts';
 import {hasProgram} from '../native-tests/support/installed.ts';
 import {bindfs, hekafsd, plainDirectory, programOf} from './local-rows.ts';
@@ -42,9 +44,11 @@ export interface BenchServersOptions {
 export class BenchServers implements AsyncDisposable {
 	readonly directory: string;
 	readonly set: ServerSet;
+	readonly #tls: TlsFiles;
 	readonly #mounts: ClientMount[] = [];
 
-	private constructor(directory: string, firstPort: number) {
+	private constructor(directory: string, firstPort: number, tls: TlsFiles) {
+		this.#tls = tls;
 		this.directory = directory;
 		const servers = Array.from({length: SERVERS}, (_, i) => serverOf(i + 1, firstPort + i + 1));
 		this.set = makeServerSet(FILESYSTEM_ID, 1 as Epoch, servers);
@@ -56,10 +60,8 @@ export class BenchServers implements AsyncDisposable {
 		synchronous = true,
 	}: BenchServersOptions = {}): Promise<BenchServers> {
 		if (!hasProgram('glusterfsd')) throw new Error('GlusterFS is missing: apt-get install glusterfs-server');
-		const made = new BenchServers(
-			await realpath(await mkdtemp(join(tmpdir(), 'hekafs-bench-bricks-'))),
-			firstPort,
-		);
+		const directory = await realpath(await mkdtemp(join(tmpdir(), 'hekafs-bench-bricks-')));
+		const made = new BenchServers(directory, firstPort, await sharedKeyIn(directory));
 		try {
 			const {set} = made;
 			for (const server of set.servers) {
@@ -67,8 +69,7 @@ export class BenchServers implements AsyncDisposable {
 				await prepareBrick(brickDirectory, FILESYSTEM_ID);
 				if (!synchronous) await run('chattr', ['-S', brickDirectory]);
 				const {port} = server;
-				const allowAddresses = ['127.0.0.1'];
-				const options = {set, self: server.uuid, brickDirectory, port, allowAddresses};
+				const options = {set, self: server.uuid, brickDirectory, port, tls: made.#tls};
 				await startBrick({
 					volfile: change(brickVolfile({...options, bindAddress: '127.0.0.1'})),
 					directory: brickDirectory,
@@ -94,7 +95,7 @@ export class BenchServers implements AsyncDisposable {
 		times: Pick<ClientMountOptions, 'attributeTimeoutS' | 'entryTimeoutS'> = {},
 	): Promise<ClientMount> {
 		const mount = await mountGeneration({
-			volfile: change(clientVolfile({set: this.set})),
+			volfile: change(clientVolfile({set: this.set, tls: this.#tls})),
 			directory: join(this.directory, 'run', 'gen', name),
 			runDirectory: join(this.directory, 'run'),
 			name,

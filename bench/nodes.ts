@@ -7,7 +7,7 @@ import {availableParallelism} from 'node:os';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
 import {parseArgs} from 'node:util';
-import {Cluster, config, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
+import {Cluster, config, joinAll, ROOT, statusOf, untilSentinel} from '../native-tests/support/cluster.ts';
 import {withGenerated} from '../native-tests/support/generated-part.ts';
 import {type Host} from '../native-tests/support/lab-host.ts';
 import {ofProgram, processesOf, processorMs, rssMib, withHelper} from './process-figures.ts';
@@ -249,6 +249,7 @@ const found = async ({lab: {hosts}}: Cluster): Promise<void> => {
 	await delay(hosts.length * CALM_MS);
 	for (const server of hosts.slice(0, SERVERS)) {
 		await config(server, 'serve');
+		if (server === hosts[0]) await joinAll(server, hosts.slice(1));
 		for (const host of hosts) await untilSentinel(host, 'healthy', true);
 		await delay(IDLE_MS);
 	}

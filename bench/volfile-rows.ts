@@ -36,9 +36,14 @@ const without = (volfile: string, name: string): string => {
 /** Bricks that lose with the power what they have acknowledged, as GlusterFS' own do (ADR-0069). */
 const FORGETFUL = 'bricks: not durable';
 
+/** HekaFS cannot run like this; the row shows what TLS costs. */
+const CLEAR_TEXT = 'without TLS';
+const withoutTls: Change = text => text.replaceAll(/^.*transport\.socket\.ssl-.*\n/gm, '');
+
 /** Changes to the bricks' volfiles, each with bricks of its own. */
 const BRICKS: Readonly<Record<string, Change>> = {
 	[FORGETFUL]: text => without(text, 'durable'),
+	[CLEAR_TEXT]: withoutTls,
 	'bricks: no io-threads': text => without(text, 'iot'),
 	"bricks: GlusterFS' own order": text =>
 		stackTranslators(text, ['posix', 'durable', 'acl', 'locks', 'iot', 'index', 'sdfs']),
@@ -64,7 +69,7 @@ export const startVolfileRows = async (): Promise<Rows> => {
 			firstPort += 10;
 			const own = await BenchServers.start({change, firstPort, synchronous: name !== FORGETFUL});
 			rows.standOn(own);
-			await add(own, name, asItIs);
+			await add(own, name, name === CLEAR_TEXT ? withoutTls : asItIs);
 		}
 		return rows;
 	} catch (error) {

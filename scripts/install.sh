@@ -1,9 +1,9 @@
 # What hekafs-up and run-tests share: see what the machine lacks, install it, build. Sourced by bash; needs $root (the clone).
 # shellcheck shell=bash
 
-readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 zstd)
+readonly NEEDED_PACKAGES=(glusterfs-server fuse3 attr iproute2 openssl zstd)
 # For tests of the units, the status page, the manual pages, the doctor (a firewall); programs that use and watch the mount in tests; a compiler for the benchmark's client.
-readonly TEST_PACKAGES=(chromium curl e2fsprogs gcc git inotify-tools libc6-dev man-db nftables openssl procps rsync sqlite3 systemd xfsprogs)
+readonly TEST_PACKAGES=(chromium curl e2fsprogs gcc git inotify-tools libc6-dev man-db nftables procps rsync sqlite3 systemd tcpdump xfsprogs)
 readonly NODE_MINIMUM=20.19
 # The pinned Node.js 24, as npm ships it.
 readonly node_24=$root/packaging/node-24/bin/node

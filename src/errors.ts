@@ -37,8 +37,6 @@ export const ERROR_CODES = {
 	HEKAFS_PORT_IN_USE: EXIT.environment,
 	HEKAFS_NO_SPACE: EXIT.environment,
 	HEKAFS_MOUNT_FAILED: EXIT.environment,
-	/** The config servers refuse this node. */
-	HEKAFS_NOT_ADMITTED: EXIT.refused,
 	HEKAFS_MOUNTPOINT_NOT_EMPTY: EXIT.refused,
 	HEKAFS_MOUNT_LOST: EXIT.failure,
 	HEKAFS_BRICK_FAILED: EXIT.environment,
@@ -55,8 +53,10 @@ export const ERROR_CODES = {
 	HEKAFS_PEER_UNREACHABLE: EXIT.failure,
 	HEKAFS_PEER_INVALID: EXIT.failure,
 	HEKAFS_UNAUTHENTICATED: EXIT.refused,
-	/** The node does not know the shared secret yet: it has not mounted the config filesystem before. */
+	/** The node is not a member of a cluster. */
 	HEKAFS_NOT_JOINED: EXIT.refused,
+	/** The key cannot be admitted again; the node must generate a new one. */
+	HEKAFS_KEY_REVOKED: EXIT.refused,
 } as const satisfies Record<string, ExitCode>;
 export type HekafsErrorCode = keyof typeof ERROR_CODES;
 

@@ -29,7 +29,8 @@ export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> 
 		const {body, maxBytes, onData} = options;
 		const request = httpRequest({
 			...options.target,
-			agent: false,
+			// Node ignores `createConnection` if there is an agent.
+			...(options.target.createConnection === undefined && {agent: false}),
 			signal: options.signal,
 			headers: {
 				...options.target.headers,

@@ -36,7 +36,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(4, {env: PATIENT});
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
-		await config(h1, 'serve');
+		await cluster.bootstrap();
 		await config(h1, 'init');
 		for (const host of [h1, h2, h3, h4]) await untilSentinel(host, 'writable', true);
 		const writers = Promise.all([h1, h2, h3].map(write));

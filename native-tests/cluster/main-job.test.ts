@@ -19,7 +19,7 @@ nativeTest(NEEDS, 'three servers: serve, init, read everywhere; kill, tamper, re
 	t.regex((await h1.exec(['ls', ROOT])).stderr, /not connected/);
 	t.is((await h1.hfs(['status'])).exitCode, 4);
 
-	await config(h1, 'serve');
+	await cluster.bootstrap();
 	await untilSentinel(h1, 'healthy', true);
 	await config(h2, 'serve');
 	await config(h3, 'serve');
@@ -148,7 +148,7 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await config(h1, 'serve');
+		await cluster.bootstrap();
 		await untilSentinel(h1, 'writable', true);
 		await untilSentinel(h2, 'writable', true);
 		const results = await Promise.all([h1.hfs(['init']), h2.hfs(['init'])]);

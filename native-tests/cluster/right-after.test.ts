@@ -20,7 +20,8 @@ nativeTest(
 	'serve on one node after the other, with mounts of another hekafsd hidden on each',
 	async t => {
 		await using cluster = await Cluster.up(3, {beforeStart: hideMount});
-		for (const host of cluster.lab.hosts) t.regex(await config(host, 'serve'), /founded|is a config server/);
+		await cluster.bootstrap();
+		for (const host of cluster.lab.hosts.slice(1)) t.regex(await config(host, 'serve'), /is a config server/);
 		// Its exit code is that of the state, which is healthy once the heals are counted.
 		t.regex(await config(cluster.host(2), 'remount'), /generation \d+ is in use/);
 	},
@@ -29,7 +30,7 @@ nativeTest(
 nativeTest(NEEDS, 'each command waits for the filesystem on a node that has just started', async t => {
 	await using cluster = await Cluster.up(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await config(h1, 'serve');
+	await cluster.bootstrap();
 	const archive = '/srv/backup.tar.zst';
 	for (const args of [
 		['init'],

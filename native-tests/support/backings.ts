@@ -10,6 +10,7 @@ import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.
 import {brickVolfile, clientVolfile} from '../../src/gluster/volfile.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from '../../src/membership/ids.ts';
 import {makeServerSet} from '../../src/membership/server-set.ts';
+import {sharedKeyIn} from '../../test/support/keys.ts';
 import {runOrThrow} from './run-command.ts';
 import {FILESYSTEM_ID, GlusterLab} from './gluster-lab.ts';
 import {nativeTest} from './requirements.ts';
@@ -33,6 +34,7 @@ let directories = 0;
 const startGluster = async (): NonNullable<typeof running> => {
 	const lab = await GlusterLab.make();
 	try {
+		const tls = await sharedKeyIn(lab.directory);
 		const bricks = lab.bricks(BRICKS);
 		const servers = bricks.map(({port}) => ({uuid: randomUUID() as NodeUuid, address: LOOPBACK, port}));
 		const set = makeServerSet(FILESYSTEM_ID as FilesystemId, 1 as Epoch, servers);
@@ -40,7 +42,7 @@ const startGluster = async (): NonNullable<typeof running> => {
 			const own = {set, self: servers[i]!.uuid, brickDirectory: directory, port};
 			await lab.prepare(i + 1);
 			await startBrick({
-				volfile: brickVolfile({...own, allowAddresses: [LOOPBACK], bindAddress: LOOPBACK}),
+				volfile: brickVolfile({...own, tls, bindAddress: LOOPBACK}),
 				directory,
 				port,
 				runDirectory: lab.runDirectory(i + 1),
@@ -48,7 +50,7 @@ const startGluster = async (): NonNullable<typeof running> => {
 			});
 		}
 		const mount = async (): Promise<ClientMount> =>
-			mountGeneration({...lab.mountOptions(BRICKS), volfile: clientVolfile({set})});
+			mountGeneration({...lab.mountOptions(BRICKS), volfile: clientVolfile({set, tls})});
 		const mounts = [await mount(), await mount()] as const;
 		// Other users than root take part.
 		for (const below of ['', 'run', 'run/gen']) chmodSync(join(lab.directory, below), 0o755);

@@ -1,6 +1,6 @@
 /** A cluster of hosts with real glusterds and hekafsds, and what tests want to know of it. */
 import {existsSync} from 'node:fs';
-import {mkdtemp, rename, rm} from 'node:fs/promises';
+import {mkdtemp, rename} from 'node:fs/promises';
 import {join} from 'node:path';
 import {queryControl} from '../../src/http/control-client.ts';
 import {parseReport} from '../../src/membership/report.ts';
@@ -73,6 +73,13 @@ export const config = async (host: Host, ...args: readonly string[]): Promise<st
 	return result.stdout;
 };
 
+/** Joins hosts to the cluster of `member` with one token, as an admin would. Each must be a peer of its glusterd. */
+export const joinAll = async (member: Host, hosts: readonly Host[]): Promise<void> => {
+	if (hosts.length === 0) return;
+	const token = (await config(member, 'token')).trim();
+	for (const host of hosts) await config(host, 'join', token);
+};
+
 /**
  * Has the writers (writer.ts) of these hosts work without rest during the action, so that it meets operations under way. Afterwards they
  * rest: at full speed they keep two processors busy, and all that the test waits for takes twice as long.
@@ -118,8 +125,6 @@ const FOUNDED = process.env['HEKAFS_TEST_FOUNDED'];
 /** Copies what glusterd and hekafsd remember of a host, with attributes and hard links. */
 const copyState = async (from: string, to: string): Promise<void> => {
 	await runOrThrow([], ['sh', '-c', 'mkdir -p "$2/var" && cp -a "$1/var/lib" "$2/var"', 'sh', from, to]);
-	// Each lab has addresses of its own.
-	await rm(join(to, 'var/lib/hekafs/addresses.json'), {force: true});
 };
 
 export class Cluster implements AsyncDisposable {
@@ -171,7 +176,8 @@ export class Cluster implements AsyncDisposable {
 	static async #found(count: number, servers: number, options: ClusterOptions): Promise<Cluster> {
 		const cluster = await Cluster.up(count, options);
 		return cluster.#whenHealthy(async () => {
-			for (const host of cluster.lab.hosts.slice(0, servers)) await config(host, 'serve');
+			await cluster.bootstrap();
+			for (const host of cluster.lab.hosts.slice(1, servers)) await config(host, 'serve');
 			await config(cluster.host(1), 'init');
 		});
 	}
@@ -199,6 +205,12 @@ export class Cluster implements AsyncDisposable {
 			throw error;
 		}
 		return this;
+	}
+
+	/** Makes h1 the first config server, and joins all other hosts as clients. */
+	async bootstrap(): Promise<void> {
+		await config(this.host(1), 'serve');
+		await joinAll(this.host(1), this.lab.hosts.slice(1));
 	}
 
 	host(number: number): Host {

@@ -26,13 +26,20 @@ const lineSchema = z.object({
 	result: z.string().optional(),
 	writes: z.number().optional(),
 	bytes: z.number().optional(),
+	name: z.string().optional(),
+	fingerprint: z.string().optional(),
 });
+
+/** @param text such as `90s`, `15m`, `2h` or `3d`. @returns Milliseconds; undefined for any other text. */
+export const parseDuration = (text: string): number | undefined => {
+	const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
+	return count === undefined ? undefined : Number(count) * AGES[unit as keyof typeof AGES] * 1000;
+};
 
 /** @param text a time that Date knows, or an age such as `90s`, `15m`, `2h`, `3d`. @returns ms since 1970 */
 export const parseSince = (text: string, nowMs: number): number => {
-	const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
-	const atMs =
-		count === undefined ? Date.parse(text) : nowMs - Number(count) * AGES[unit as keyof typeof AGES] * 1000;
+	const ageMs = parseDuration(text);
+	const atMs = ageMs === undefined ? Date.parse(text) : nowMs - ageMs;
 	if (Number.isFinite(atMs)) return Math.max(0, Math.round(atMs));
 	throw new HekafsError('HEKAFS_USAGE', `--since '${text}' is no time`, {
 		remedy: "Give a time such as '2026-01-31 12:00', or an age: 90s, 15m, 2h, 3d.",
@@ -64,6 +71,8 @@ export const logText = (json: string, nodeName: (uuid: string) => string): strin
 	if (kind === 'missing') return `${begin} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
 	if (kind === 'cut-off')
 		return `${begin} -- hekafsd begins here; the run before was cut off, its last records may be missing`;
+	if (kind === 'member')
+		return `${begin} -- ${l.operation ?? '?'} ${l.name ?? '?'}, key ${l.fingerprint?.slice(0, 16) ?? '?'}`;
 	const who = `uid=${l.uid ?? '?'} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
 	const where = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
 	const size = l.bytes === undefined ? '' : ` ${l.bytes} bytes in ${l.writes ?? 1}`;

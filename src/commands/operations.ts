@@ -13,7 +13,7 @@ export const addServe: AddCommand = (program, context) => {
 	program
 		.command('serve')
 		.description('make this node a config server')
-		.option('--found', 'found a new filesystem although not all members can be asked whether there is one')
+		.option('--found', 'found a new filesystem although a peer has one, or cannot be asked')
 		.option('--rebuild', 'on a config server: put its brick aside and fill a new one from the other servers')
 		.option('--no-wait', 'do not wait until the change is complete')
 		.addHelpText(

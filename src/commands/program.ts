@@ -14,6 +14,7 @@ import {addHeal, addReload, addRemount, addRetire, addServe, addVerify} from './
 import {addDiff, addHistory, addShow} from './history.ts';
 import {addInit} from './init.ts';
 import {addLog} from './log.ts';
+import {addJoin, addMembers, addRemove, addRotateKey, addToken} from './members.ts';
 import {addPlugins} from './plugins.ts';
 import {addQuarantine} from './quarantine.ts';
 import {addRestore} from './restore.ts';
@@ -47,6 +48,11 @@ const COMMANDS: readonly AddCommand[] = [
 	addDoctor,
 	addServe,
 	addRetire,
+	addToken,
+	addJoin,
+	addMembers,
+	addRemove,
+	addRotateKey,
 	addInit,
 	addPlan,
 	addHeal,

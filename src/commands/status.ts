@@ -100,19 +100,19 @@ const servers = (report: StatusReport, paint: Paint): Cell[][] => {
 const members = (report: StatusReport, paint: Paint): Cell[][] => [
 	['MEMBER', 'ADDRESSES', 'GLUSTERD', 'HEKAFSD'].map(text => ({text, paint: t => paint('bold', t)})),
 	...report.members.map((member): Cell[] => {
-		const {uuid, addresses, connected, answers} = member;
+		const {uuid, addresses, connected, answers, joined} = member;
 		return [
 			{text: uuid},
 			{text: addresses.join(' ')},
 			{
 				text: connectionWord(member),
-				paint: t => paint(connected && answers !== false ? 'green' : 'yellow', t),
+				paint: t => paint(connected && (answers !== false || joined === false) ? 'green' : 'yellow', t),
 			},
 			answers === undefined
 				? {text: 'not asked yet'}
 				: answers
 					? {text: 'answers', paint: t => paint('green', t)}
-					: {text: 'silent', paint: t => paint('yellow', t)},
+					: {text: joined === false ? 'not joined' : 'silent', paint: t => paint('yellow', t)},
 		];
 	}),
 ];

@@ -71,14 +71,13 @@ export const addSupportBundle: AddCommand = (program, context) => {
 				if (existsSync(file)) throw refuse(file);
 				const {json, seen} = await examine(context);
 				const report = seen.report.kind === 'seen' ? seen.report.value : null;
-				const {gather, secretOf, seeSettings} = await gathering();
+				const {gather, seeSettings} = await gathering();
 				const {config} = await seeSettings(context.run().directory);
 				const bundle = await gather(
 					{
 						config,
 						state: seen.state.kind === 'seen' ? seen.state.value : null,
 						generation: report?.gate.generation ?? 0,
-						secret: await secretOf(config.state),
 					},
 					json,
 					report,

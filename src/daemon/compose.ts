@@ -7,7 +7,6 @@ import {withReach} from '../doctor/observe-network.ts';
 import {Echo} from '../echo/echo.ts';
 import {describeError, HekafsError} from '../errors.ts';
 import {cleanStale} from '../gluster/daemon.ts';
-import {readTls} from '../gluster/tls.ts';
 import {AllReady} from '../heal/all-ready.ts';
 import {Changes} from '../heal/change/changes.ts';
 import {KeptCopies} from '../copy/kept-copies.ts';
@@ -23,12 +22,14 @@ import {PeerHandler} from '../heal/change/peer-handler.ts';
 import {type Heals, type OverlayControl, systemClock} from '../heal/ports.ts';
 import {DaemonControl, type Renewing} from '../http/carry-out-control.ts';
 import {PageSource} from '../http/page/source.ts';
-import {peerPort as peersAt} from '../http/peer-client.ts';
+import {PeerClient, peerPort as peerPortOf} from '../http/peer-client.ts';
 import {Reporter} from '../http/reporter.ts';
 import {type HttpServer, startHttpServer} from '../http/server.ts';
 import {JournalCounter} from '../journal/journal-counter.ts';
+import {KeyStore} from '../keys/key-store.ts';
 import {Gate} from '../membership/gate.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
+import {reasonFor} from '../membership/reasons.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type OverlayPlaces} from '../overlay/killed-overlay.ts';
 import {type LeftOverlay} from '../overlay/left-overlay.ts';
@@ -43,6 +44,9 @@ import {FullDisk} from '../repair/full-disk.ts';
 import {makeRepairSchedule, type RepairSchedule} from '../repair/repair-schedule.ts';
 import {ReturnedFiles} from '../repair/returned-files.ts';
 import {type DaemonConfig} from '../settings/config.ts';
+import {memberLogOf} from '../trust/audit.ts';
+import {notJoinedReason} from '../trust/context.ts';
+import {Trust} from '../trust/trust.ts';
 import {addressOfSelf, identify, IdentityWatch} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
 import {logToStderr} from './log-line.ts';
@@ -141,6 +145,7 @@ interface Parts {
 	readonly deadChanges: DeadChanges;
 	readonly fullDisk: FullDisk;
 	readonly brickAges: BrickAges;
+	readonly trust: Trust;
 }
 
 const pageSource = (
@@ -167,6 +172,7 @@ const echoOf = (config: DaemonConfig, journal: () => Journal, slot: OverlaySlot)
 const glusterOf = (
 	config: DaemonConfig,
 	self: NodeUuid,
+	keys: KeyStore,
 	discovery: DiscoveryLoop,
 	joinedPort: () => number | undefined,
 ): GlusterPorts =>
@@ -175,18 +181,17 @@ const glusterOf = (
 		joinedPort,
 		runDirectory: config.run,
 		logDirectory: config.log,
-		stateDirectory: config.state,
 		brickDirectory: config.brickDir,
 		retiredDirectory: path.join(config.state, 'retired'),
 		brickPort: config.brickPort,
-		memberAddresses: () => discovery.memberAddresses(),
 		addressOf: peer => discovery.addressesOf(peer)[0],
-		tls: config.backend.kind === 'gluster' ? readTls(config.tls) : undefined,
+		keys,
 	});
 
 /** The things that all parts need, and that are made before them. */
 interface Prerequisites {
 	readonly stateStore: NodeStateStore;
+	readonly keys: KeyStore;
 	readonly slot: OverlaySlot;
 	readonly renewal: Renewing;
 	readonly lockCheck: KeptLockCheck;
@@ -196,29 +201,35 @@ interface Prerequisites {
 const build = (
 	config: DaemonConfig,
 	self: NodeUuid,
-	{stateStore, slot, renewal, lockCheck}: Prerequisites,
+	{stateStore, keys, slot, renewal, lockCheck}: Prerequisites,
 ): Parts => {
 	const backend = config.backend.kind;
 	const discovery: DiscoveryLoop = new DiscoveryLoop({
 		self,
+		credentials: keys,
+		notJoined: () => (backend === 'gluster' ? notJoinedReason({node, keys}) : undefined),
 		glusterd: backend === 'gluster',
 		peerPort: config.peerPort,
 		glusterdDirectory: config.glusterdDir,
 		filesystemId: () => node.state?.filesystemId,
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
-		// An unused filesystem may have to give way to another one.
-		quiet: () => loop.isCalm && !loop.isUnused,
+		quiet: () => loop.isCalm,
 		paceOf: everyMs => node.paceOf(everyMs, 'the cluster'),
 		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'somebody') : undefined),
 	});
-	const gluster = glusterOf(config, self, discovery, () => node.state?.brick?.port);
+	const gluster = glusterOf(config, self, keys, discovery, () => node.state?.brick?.port);
+	const client = new PeerClient({
+		credentials: keys,
+		addressesOf: peer => discovery.addressesOf(peer),
+		port: config.peerPort,
+	});
 	const node: Node = new Node(self, {
 		gate: new Gate(),
 		stateStore,
 		mounts: gluster,
 		bricks: gluster,
 		overlay: overlayControl(slot),
-		peers: peersAt(peer => discovery.addressesOf(peer), config.peerPort, self),
+		peers: peerPortOf(client, self),
 		log,
 		lockCheck,
 		isListening: () => echo.isWatched || plugins.hasHooks,
@@ -237,7 +248,6 @@ const build = (
 			reporter.decided(decision);
 			page.counted(loop.heals?.pending ?? 0);
 		},
-		isUsed: () => journal.isUsed,
 		mend: async set => {
 			if (loop.heals === undefined || !isClean(loop.heals)) await allReady.require(set);
 			return returned.remove(set);
@@ -271,7 +281,17 @@ const build = (
 	const copy = () => slot.copies?.report() ?? null;
 	const clocks = () => brickAges.told();
 	const reporter: Reporter = new Reporter(
-		{node, loop, backend, mountpoint, members, copy, clocks, plugins: () => plugins.report()},
+		{
+			node,
+			loop,
+			backend,
+			mountpoint,
+			keyring: () => keys.keyring.digest,
+			members,
+			copy,
+			clocks,
+			plugins: () => plugins.report(),
+		},
 		() => slot.mounted,
 		journal,
 		() => plugins.rejected,
@@ -286,9 +306,32 @@ const build = (
 	const brickAges: BrickAges = new BrickAges({node, loop, changes, store: stateStore});
 	const volfile = (set: ServerSet) => gluster.volfile(set);
 	const all = {node, loop, journal, repairs: makeRepairSchedule(config, node, loop, gluster)};
-	const control = new DaemonControl({...all, changes, members, backend, volfile, mountpoint, renewal});
+	const control = new DaemonControl({
+		...all,
+		changes,
+		members,
+		backend,
+		volfile,
+		mountpoint,
+		renewal,
+		memberLog: memberLogOf(keys),
+	});
+	const trust = new Trust({node, keys, discovery, peers: client, loop, changes, backend, run: config.run});
 	const guards = {brickAges, deadChanges: new DeadChanges(node, gluster.marks), fullDisk: new FullDisk(node)};
-	return {...all, ...guards, discovery, gluster, peers, reporter, control, counter, page, plugins, echo};
+	return {
+		...all,
+		...guards,
+		discovery,
+		gluster,
+		peers,
+		reporter,
+		control,
+		counter,
+		page,
+		plugins,
+		echo,
+		trust,
+	};
 };
 
 /** Where this node keeps its verified copy. */
@@ -360,7 +403,7 @@ const endOfFormerEcho = async (overlay: Overlay, pid: number | undefined): Promi
 /** A local directory is ready when the overlay is. A cluster is looked for in the background. */
 const begin = async (
 	config: DaemonConfig,
-	{node, loop, discovery, repairs, deadChanges, fullDisk, brickAges, echo}: Parts,
+	{node, loop, discovery, repairs, deadChanges, fullDisk, brickAges, echo, trust}: Parts,
 	overlay: Overlay,
 	left: Left | undefined,
 ): Promise<void> => {
@@ -376,13 +419,15 @@ const begin = async (
 			// That takes seconds while users have files of it open, and health checks would wait.
 			void current?.end();
 		}
+		trust.start();
 		loop.start();
 		// Without a mount nothing is decided before the other nodes were asked.
 		if (node.current !== undefined) await untilDecided(node);
 		overlay.goOn();
-		discovery.start(() => {
+		discovery.start(peers => {
 			brickAges.learn(discovery.reports());
 			loop.learnt();
+			trust.discovered(peers);
 		});
 		repairs.start();
 		deadChanges.start();
@@ -419,20 +464,23 @@ export const compose = async (
 	await using stack = new Cleanup();
 	const stateStore = await takePlaces(config, left);
 	const self = await identify(config, stateStore);
+	const keys = await KeyStore.open(self, config, log);
 	if (left === undefined) await prepareOverlayMountpoint(config.mountpoint);
 	const slot: OverlaySlot = {mounted: undefined, copies: undefined};
 	debug('node %s, %o', self, config);
 	const lockCheck = keptLockCheck(config.run, left !== undefined);
-	const parts = build(config, self, {stateStore, slot, renewal, lockCheck});
+	const parts = build(config, self, {stateStore, keys, slot, renewal, lockCheck});
 	const {discovery, gluster, node, loop, reporter} = parts;
 	stack.add(() => parts.counter.undo());
 	const listen = async (): Promise<HttpServer> => {
 		const started = await startHttpServer({
 			tcp: config.listen,
 			socketPath: config.controlSocket,
-			self: () => self,
-			members: () => discovery.ipAddresses(),
-			secret: async () => Promise.resolve(stateStore.readSecret()),
+			credentials: keys,
+			onPortInUse: problem => {
+				if (problem === undefined) node.problems.delete('port');
+				else node.problems.set('port', reasonFor.portInUse(problem));
+			},
 			report: () => reporter.report(),
 			metrics: async () => reporter.metrics(),
 			// Monitoring is not to see a closed gate for a minute.
@@ -440,11 +488,12 @@ export const compose = async (
 			page: names => parts.page.state(names),
 			peers: withReach(parts.peers, discovery),
 			control: parts.control,
+			trust: parts.trust,
 		});
 		stack.add(async () => started[Symbol.asyncDispose]());
 		return started;
 	};
-	// Before anything is mounted, since another program may use the port. With a mount that goes on, a request must not have the loop look before
+	// Before anything is mounted, since the address may be wrong. With a mount that goes on, a request must not have the loop look before
 	// that mount is in use: writes would be refused.
 	let server = left === undefined ? await listen() : undefined;
 	let isStopping = false;
@@ -453,7 +502,7 @@ export const compose = async (
 			try {
 				server = await listen();
 			} catch (error) {
-				// Another program was quicker. The mount goes on meanwhile.
+				// The mount goes on meanwhile.
 				if (!said) log(`trying again to listen: ${describeError(error)}`);
 				said = true;
 				await sleep(LISTEN_AGAIN_MS);
@@ -530,6 +579,7 @@ export const compose = async (
 				'the echo': () => parts.echo.stop(),
 				'the reports': () => reporter.stop(),
 				'the look for members': () => discovery.stop(),
+				'the keyring': () => parts.trust.stop(),
 				repairs: () => parts.repairs.stop(),
 				'the look at dead changes': () => parts.deadChanges.stop(),
 				'the look at the disk': () => parts.fullDisk.stop(),

@@ -3,14 +3,13 @@
  * has started it.
  */
 import {spawn} from 'node:child_process';
-import {accessSync, constants, existsSync, mkdirSync, openSync} from 'node:fs';
+import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
 import path from 'node:path';
 import {CommanderError} from 'commander';
 import {LIFT_TIME_LIMITS, timeLimitTexts} from '../doctor/examine-machine.ts';
 import {describeError, EXIT, HekafsError} from '../errors.ts';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {findMount} from '../gluster/mount-point.ts';
-import {readTls} from '../gluster/tls.ts';
 import {HookMemory, Hooks, HOOKS_FOLDER} from '../plugins/hooks.ts';
 import {Validators} from '../plugins/validators.ts';
 import {exitAtOnce, limitExit} from '../posix/exit.ts';
@@ -25,7 +24,7 @@ import {Anchorage} from './anchorage.ts';
 import {compose} from './compose.ts';
 import {logToStderr} from './log-line.ts';
 import {nameProcess} from './process-name.ts';
-import {mayHandOver, Renewal, stampOfTls} from './renewal.ts';
+import {mayHandOver, Renewal} from './renewal.ts';
 import {STOP_DEADLINE_MS} from './stop-parts.ts';
 import {ownCommand, takeLeft} from './successor.ts';
 
@@ -216,7 +215,6 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
 	// Before anything is mounted: a signal that ended the process during the start would leave a dead mount.
 	const signalled = untilSignal();
-	const tlsBefore = stampOfTls(config.tls);
 	// Before any program is started, which would get its files.
 	const renewed = takeLeft(log);
 	using launcher = new Launcher();
@@ -257,11 +255,7 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	}
 	clearInterval(trimming);
 	const killer = setTimeout(() => process.kill(process.pid, 'SIGKILL'), STOP_DEADLINE_MS);
-	if (
-		why === 'SIGTERM' &&
-		(await mayHandOver({...config, tlsBefore}, launcher.run)) &&
-		(await renewal.handOver())
-	)
+	if (why === 'SIGTERM' && (await mayHandOver(config.run, launcher.run)) && (await renewal.handOver()))
 		exitAtOnce(EXIT.ok);
 	anchorage.end();
 	manager.stopping();
@@ -274,17 +268,8 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 
 const main = async (): Promise<number> => {
 	const {config, settings, checkOnly} = readSettings(process.argv.slice(2), process.env);
-	const tls = settings.find(({key}) => key === 'tls');
-	// A missing default directory means no TLS. An admin who has named a directory wants TLS.
-	if (config.backend.kind === 'gluster' && tls?.origin !== 'default' && !existsSync(config.tls))
-		throw new HekafsError('HEKAFS_USAGE', `${tls?.origin}: there is no directory ${config.tls}`, {
-			remedy:
-				'Name the directory with the certificates, or leave `tls` out: then the traffic is in the clear.',
-		});
 	if (checkOnly) {
 		process.stdout.write(settingsText(settings));
-		// Only root can read them.
-		if (config.backend.kind === 'gluster' && process.getuid?.() === 0) readTls(config.tls);
 		process.stdout.write(await checkPlugins(config));
 		return EXIT.ok;
 	}

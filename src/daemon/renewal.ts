@@ -1,5 +1,5 @@
 /** Reload and restart: the program and the settings, as they are now, take the place of this hekafsd without a user who notices. (ADR-0080) */
-import {readdirSync, readlinkSync, statSync} from 'node:fs';
+import {readlinkSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {describeError, errorCodeOf, HekafsError} from '../errors.ts';
@@ -160,39 +160,14 @@ const isGlusterOutdated = async (runDirectory: string): Promise<boolean> => {
 	return programs.some(program => program.endsWith(' (deleted)'));
 };
 
-/** Changes when a certificate does. @param directory of `--tls`; it may be absent */
-export const stampOfTls = (directory: string): string => {
-	try {
-		return readdirSync(directory)
-			.map(name => `${name} ${statSync(path.join(directory, name)).mtimeMs}`)
-			.join('\n');
-	} catch {
-		return '';
-	}
-};
-
-export interface GlusterUses {
-	/** The directory of `--run`. */
-	readonly run: string;
-	/** The directory of `--tls`. */
-	readonly tls: string;
-	/** Its stamp when hekafsd started. */
-	readonly tlsBefore: string;
-}
-
 /** Whether hekafsd is to start again, and its GlusterFS processes are not. */
-export const mayHandOver = async (
-	{run: runDirectory, tls, tlsBefore}: GlusterUses,
-	run: Run,
-): Promise<boolean> => {
+export const mayHandOver = async (runDirectory: string, run: Run): Promise<boolean> => {
 	const unit = unitIn(readOrNothing('/proc/self/cgroup'));
 	if (process.env['NOTIFY_SOCKET'] === undefined || unit === undefined) return false;
 	try {
 		const options = {timeoutMs: LOOK_LIMIT_MS};
 		const {stdout} = await run('systemctl', ['list-jobs', '--no-legend', '--plain', unit], options);
-		return (
-			isRestartAmong(stdout) && stampOfTls(tls) === tlsBefore && !(await isGlusterOutdated(runDirectory))
-		);
+		return isRestartAmong(stdout) && !(await isGlusterOutdated(runDirectory));
 	} catch {
 		return false;
 	}

@@ -12,7 +12,7 @@ import {type Left} from './compose.ts';
 import {inheritInstanceLock, type InstanceLocks, instanceLocks} from './instance-lock.ts';
 
 /** Another number for another form of `Left`: a hekafsd takes nothing over that it does not know. */
-export const FORMAT = 2;
+export const FORMAT = 3;
 const STANDARD_STREAMS = [0, 1, 2];
 
 export const OTHER_VERSION = 'it was of another version';

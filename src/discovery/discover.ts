@@ -1,5 +1,6 @@
 /** Discovery: finds the other nodes of the cluster and asks them for their status. One observation, without decisions. */
 import createDebug from 'debug';
+import {type Credentials} from '../keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Member} from '../membership/report.ts';
@@ -16,6 +17,7 @@ const ASK_EACH_MS = 200;
 
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
+	readonly credentials: Credentials;
 	/** Runs a program; rejects when it is missing or late (`programs/command.ts`). */
 	readonly run: (
 		program: string,
@@ -47,8 +49,9 @@ export interface Discovery {
 /** The parsed outputs: one output is used several times. */
 const parsed = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>>();
 
-const findMembers = async (
-	{run, self}: DiscoverOptions,
+/** Runs `gluster peer status`. Never rejects. */
+export const findMembers = async (
+	{run, self}: Pick<DiscoverOptions, 'run' | 'self'>,
 	signal: AbortSignal,
 ): Promise<Omit<Discovery, 'answers' | 'others'>> => {
 	const unknown = (problem: string) => ({members: null, problem, unidentified: []});
@@ -81,7 +84,7 @@ export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
 ): Promise<Discovery> => {
-	const {ask = askPeer, whom, self} = options;
+	const {ask = askPeer, whom, credentials} = options;
 	const found = await findMembers(options, signal);
 	const known = targets(found.members ?? [], options);
 	const others = known.map(({uuid}) => uuid);
@@ -91,7 +94,7 @@ export const discover = async (
 	const timeoutMs = Math.max(ASK_TIMEOUT_MS, whom === undefined ? asked.length * ASK_EACH_MS : 0);
 	const answers = await Promise.all(
 		asked.map(async peer => {
-			const answer = await ask(peer, {timeoutMs, asker: self, signal});
+			const answer = await ask(peer, {timeoutMs, credentials, signal});
 			debug('%s: %s', peer.uuid, answer.kind === 'report' ? answer.report.health : answer.problem);
 			return [peer.uuid, answer] as const;
 		}),

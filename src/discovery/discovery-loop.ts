@@ -1,24 +1,28 @@
 /** Repeats discovery, and keeps the last answer of each node. It informs the control loop and decides nothing. */
 import {randomInt} from 'node:crypto';
-import {readdirSync, readFileSync, statSync} from 'node:fs';
+import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
 import path from 'node:path';
-import {discover, type Discovery} from './discover.ts';
+import {discover, type Discovery, findMembers} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
 import {whomToAsk} from './whom-to-ask.ts';
 import {run} from '../programs/command.ts';
-import {areHealthy, isDetached, type Knowledge, setsIn} from '../heal/knowledge.ts';
+import {areHealthy, type Knowledge, setsIn} from '../heal/knowledge.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
-import {type PeerAnswer} from '../membership/peer-answer.ts';
+import {claimsCluster, type PeerAnswer} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
-import {NamedAddresses} from '../heal/admission.ts';
+import {HekafsError} from '../errors.ts';
+import {type Credentials} from '../keys/key-store.ts';
 import {afterAbout} from '../repeat.ts';
 
 export interface DiscoveryLoopOptions {
 	readonly self: NodeUuid;
+	readonly credentials: Credentials;
+	/** Why this node may not use its filesystem; undefined if it may. */
+	readonly notJoined: () => Reason | undefined;
 	/** False for a local backend, which has no cluster. */
 	readonly glusterd: boolean;
 	/** Usually /var/lib/glusterd. */
@@ -46,9 +50,6 @@ const MEMBERS_MS = 10_000;
 /** The same while glusterd's files say that nothing has changed. They don't say whether a peer is connected. */
 const MEMBERS_QUIET_MS = 300_000;
 
-/** Members' addresses are looked up the more seldom the more there are. One that is out of date only counts against the limit of strangers' connections. */
-const RESOLVE_PER_NAME_MS = 7500;
-
 /** More than a cluster has nodes. */
 const ROUNDS_APART = 1 << 16;
 
@@ -58,23 +59,6 @@ const peersChangedMs = async (glusterdDirectory: string): Promise<number | undef
 		({mtimeMs}) => mtimeMs,
 		() => undefined,
 	);
-
-/**
- * The names and addresses of the peers, as glusterd has stored them: bricks go on admitting them while it is down.
- * @returns undefined when they can't be read
- */
-export const storedPeers = (glusterdDirectory: string): readonly string[] | undefined => {
-	const directory = path.join(glusterdDirectory, 'peers');
-	try {
-		return readdirSync(directory).flatMap(name =>
-			[...readFileSync(path.join(directory, name), 'latin1').matchAll(/^hostname\d+=(\S+)$/gm)].map(
-				([, address]) => address!,
-			),
-		);
-	} catch {
-		return undefined;
-	}
-};
 
 type Output = Awaited<ReturnType<typeof run>>;
 
@@ -91,7 +75,9 @@ export class DiscoveryLoop {
 	#members: readonly Member[] = [];
 	/** Made once for each round: the loop asks for it several times at each turn. */
 	#knowledge: Knowledge | undefined;
-	readonly #ips = new NamedAddresses({perNameMs: RESOLVE_PER_NAME_MS});
+	/** As at the start of the last round: a node that has just joined must hear from its peers before it acts. */
+	#notJoined: Reason | undefined;
+	#learnt: (peers: readonly Member[] | null) => void = () => undefined;
 	/** Cancels the next round. */
 	#callOff: () => void = () => undefined;
 	/** Begins a round now; undefined while one is under way, or soon to come. */
@@ -104,14 +90,15 @@ export class DiscoveryLoop {
 		this.#o = options;
 	}
 
-	/** @param learnt called after each round */
-	start(learnt: () => void): void {
+	/** @param learnt called after each round, with glusterd's peers; null while it does not answer */
+	start(learnt: (peers: readonly Member[] | null) => void): void {
 		if (!this.#o.glusterd) return;
+		this.#learnt = learnt;
 		const round = async (): Promise<void> => {
 			this.#begin = undefined;
-			await this.#ask(others => this.#whom(others));
+			const {members} = await this.#ask(others => this.#whom(others));
 			if (this.#abort.signal.aborted) return;
-			learnt();
+			learnt(members);
 			const quiet = this.#quiet;
 			this.#callOff = afterAbout(quiet ? this.#o.paceOf(ASK_QUIET_MS) : ASK_MS, () => void round());
 			if (quiet) this.#begin = () => void round();
@@ -119,10 +106,7 @@ export class DiscoveryLoop {
 		void round();
 	}
 
-	/**
-	 * To be called whenever something may have gone wrong: then nodes are asked now. Also when glusterd has got another peer: the servers restart
-	 * their bricks for it one after the other, counted from when each of them has noticed.
-	 */
+	/** Starts the next round now if something may have gone wrong, or if glusterd's peers have changed. */
 	hasten(): void {
 		if (this.#begin === undefined || (this.#quiet && !this.#arePeersNew)) return;
 		this.#callOff();
@@ -141,6 +125,22 @@ export class DiscoveryLoop {
 		return this.#ask();
 	}
 
+	/** As `askNow`, and passes the result on to the control loop. */
+	async refresh(): Promise<void> {
+		this.#learnt((await this.askNow()).members);
+	}
+
+	/**
+	 * The peers that `gluster peer status` lists now.
+	 * @throws HekafsError HEKAFS_PROGRAM_FAILED if glusterd does not answer.
+	 */
+	async pool(): Promise<readonly NodeUuid[]> {
+		const {members, problem} = await findMembers({run, self: this.#o.self}, this.#abort.signal);
+		if (members !== null) return members.map(({uuid}) => uuid);
+		const {text, remedy} = reasonFor.membersUnknown(problem ?? '');
+		throw new HekafsError('HEKAFS_PROGRAM_FAILED', text, {remedy});
+	}
+
 	/** The members that glusterd listed last; while it is down, their names and addresses still hold. */
 	members(): readonly Member[] {
 		return this.#members;
@@ -148,27 +148,19 @@ export class DiscoveryLoop {
 
 	/** The reports of the nodes that answered when they were last asked. */
 	reports(): readonly StatusReport[] {
-		return [...this.#answers.values()].flatMap(answer => (answer.kind === 'report' ? [answer.report] : []));
-	}
-
-	/** Undefined when neither glusterd nor its files tell. */
-	memberAddresses(): readonly string[] | undefined {
-		return (
-			this.#latest?.members?.flatMap(member => member.addresses) ?? storedPeers(this.#o.glusterdDirectory)
+		return [...this.#answers].flatMap(([node, answer]) =>
+			// The key may have been revoked since the answer.
+			answer.kind === 'report' && this.#hasJoined(node) ? [answer.report] : [],
 		);
 	}
 
-	/** The IP addresses by which the other nodes' connections are recognised. */
-	ipAddresses(): ReadonlySet<string> {
-		return this.#ips.latest;
-	}
-
-	/** The addresses of a node, best first: where it last answered, then those that glusterd has. */
+	/** The addresses of a node, best first: where it last answered, then those that glusterd has, then the one in the server set. */
 	addressesOf(node: NodeUuid): readonly string[] {
 		const answer = this.#answers.get(node);
 		const answered = answer?.kind === 'report' ? [answer.address] : [];
 		const named = this.members().find(member => member.uuid === node)?.addresses ?? [];
-		return [...new Set([...answered, ...named])];
+		const recorded = this.#o.servers().flatMap(({uuid, address}) => (uuid === node ? [address] : []));
+		return [...new Set([...answered, ...named, ...recorded])];
 	}
 
 	knowledge(): Knowledge {
@@ -181,10 +173,14 @@ export class DiscoveryLoop {
 		return {
 			asked: latest !== undefined || !this.#o.glusterd,
 			members: latest?.members == null ? undefined : latest.others.length,
+			joined: new Set(this.#o.credentials.keyring.validKeys.map(({node}) => node)).size,
 			sets: setsIn(reports),
 			acting: reports.flatMap(({acting}) => (acting === undefined ? [] : [acting])),
 			hints: latest === undefined ? [] : this.#hints(latest),
-			detached: latest !== undefined && isDetached(this.#o.self, latest.members ?? [], this.#answers),
+			notJoined: this.#notJoined ?? this.#o.notJoined(),
+			nearbyCluster: [...this.#answers].flatMap(([node, answer]) =>
+				claimsCluster(answer) ? [this.#nameOf(node)] : [],
+			)[0],
 			areServersHealthy: areHealthy(
 				this.#o.servers().filter(({uuid}) => uuid !== this.#o.self),
 				this.#answers,
@@ -199,10 +195,23 @@ export class DiscoveryLoop {
 
 	#hints({members, problem}: Discovery): readonly Reason[] {
 		const unknown = members === null ? [reasonFor.membersUnknown(problem ?? 'glusterd does not answer')] : [];
-		const unreachable = [...this.#answers].flatMap(([node, answer]) =>
-			answer.kind === 'report' ? [] : [reasonFor.peerUnreachable(node, answer.problem)],
-		);
+		const isServer = (node: NodeUuid): boolean => this.#o.servers().some(({uuid}) => uuid === node);
+		const unreachable = [...this.#answers].flatMap(([node, answer]) => {
+			if (answer.kind === 'report') return [];
+			if (answer.kind !== 'untrusted') return [reasonFor.peerUnreachable(node, answer.problem)];
+			// A peer that has simply not joined explains nothing, unless it is one of the servers.
+			const matters = isServer(node) || answer.has === undefined;
+			return matters ? [reasonFor.peerUntrusted(this.#nameOf(node), answer.problem)] : [];
+		});
 		return [...unknown, ...unreachable];
+	}
+
+	#nameOf(node: NodeUuid): string {
+		return this.addressesOf(node)[0] ?? node;
+	}
+
+	#hasJoined(node: NodeUuid): boolean {
+		return this.#o.credentials.keyring.keysOf(node).length > 0;
 	}
 
 	get #quiet(): boolean {
@@ -231,22 +240,20 @@ export class DiscoveryLoop {
 		});
 	}
 
-	/** Whether a report contradicts what this node knows: it names another filesystem, or its members lack this node. */
-	#contradicts({filesystemId, members}: StatusReport): boolean {
-		const {self, filesystemId: own} = this.#o;
-		const mine = own();
-		return (
-			(mine !== undefined && filesystemId !== null && filesystemId !== mine) ||
-			(members.length > 0 && !members.some(({uuid}) => uuid === self))
-		);
+	/** Whether a report names another filesystem than this node's. */
+	#contradicts({filesystemId}: StatusReport): boolean {
+		const own = this.#o.filesystemId();
+		return own !== undefined && filesystemId !== null && filesystemId !== own;
 	}
 
 	/** @param whom chooses the nodes to ask; all others unless given */
 	async #ask(whom?: (others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>): Promise<Discovery> {
-		const {self, peerPort, servers} = this.#o;
-		const discovery = await discover(
+		const {self, peerPort, servers, credentials} = this.#o;
+		const notJoined = this.#o.notJoined();
+		const found = await discover(
 			{
 				self,
+				credentials,
 				port: peerPort,
 				whom,
 				alsoAsk: servers().map(({uuid, address}) => ({uuid, addresses: [address]})),
@@ -255,7 +262,21 @@ export class DiscoveryLoop {
 			},
 			{signal: this.#abort.signal},
 		);
+		const discovery: Discovery = {
+			...found,
+			members: found.members?.map(member => ({...member, joined: this.#hasJoined(member.uuid)})) ?? null,
+			// Another answer of this round may have brought the revocation of a key.
+			answers: new Map(
+				[...found.answers].map(([node, answer]) => [
+					node,
+					answer.kind === 'report' && !this.#hasJoined(node)
+						? {kind: 'untrusted', problem: 'its key was revoked', has: 'keyring'}
+						: answer,
+				]),
+			),
+		};
 		this.#latest = discovery;
+		this.#notJoined = notJoined;
 		const {others, answers} = discovery;
 		if (answers.size === others.length) this.#sinceAll = 0;
 		this.#answers = new Map(
@@ -270,8 +291,6 @@ export class DiscoveryLoop {
 			return answer === undefined ? member : {...member, answers: answer.kind === 'report'};
 		});
 		this.#knowledge = undefined;
-		// Without waiting for a name server.
-		void this.#ips.of([...this.#members.flatMap(m => m.addresses), ...servers().map(s => s.address)]);
 		return discovery;
 	}
 

@@ -1,10 +1,14 @@
-/** Asks other nodes' hekafsd for their status report over HTTP, with limits on time and size. A node is believed only about itself. */
+/** Requests other nodes' status reports over mutual TLS, and synchronizes the keyring with them when the two replicas differ. */
 import {abortWith} from '../abort-with.ts';
-import {exchange, TooLargeError} from '../http-exchange.ts';
+import {type Credentials} from '../keys/key-store.ts';
+import {syncKeyring} from '../keys/keyring-sync.ts';
+import {connectTls, isNotTls, type TlsConnection} from '../keys/tls-client.ts';
 import {hostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
-import {MAX_REPORT_BYTES, parseReport} from '../membership/report.ts';
+import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/report.ts';
+
+export const PEER_STATUS_PATH = '/v1/peer/status';
 
 /** The message of a failed request or program in a few words: `fetch failed` says nothing, its cause does. */
 export const errorMessage = (error: unknown): string => {
@@ -19,10 +23,9 @@ export const errorMessage = (error: unknown): string => {
 export const ASK_TIMEOUT_MS = 2000;
 
 export interface AskOptions {
+	readonly credentials: Credentials;
 	readonly timeoutMs?: number | undefined;
 	readonly maxBytes?: number | undefined;
-	/** This node, if it only wants to know of the members whether it is one of them. */
-	readonly asker?: NodeUuid | undefined;
 	readonly signal: AbortSignal;
 }
 
@@ -34,17 +37,29 @@ export interface PeerToAsk {
 	readonly port: number;
 }
 
-/** Asks at one address. Never rejects. */
+/** @returns Undefined if the peer rejects this node's key. @throws Error for any other answer that is not a report. */
+const requestReport = async (
+	connection: TlsConnection,
+	maxBytes: number,
+): Promise<StatusReport | undefined> => {
+	const {status, body} = await connection.post(PEER_STATUS_PATH, {}, maxBytes);
+	if (status === 401) return undefined;
+	if (status !== 200) throw new Error(`it answered with HTTP status ${status}`);
+	const read = parseReport(body);
+	if (read.kind === 'invalid') throw new Error(`not a status report: ${read.problem}`);
+	return read.report;
+};
+
+/** Requests a report at one address. A report is returned only if it came from a valid key of that node. Never rejects. */
 export const askAddress = async (
 	peer: {readonly uuid: NodeUuid; readonly address: string; readonly port: number},
-	{timeoutMs = ASK_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, asker, signal}: AskOptions,
+	{credentials, timeoutMs = ASK_TIMEOUT_MS, maxBytes = MAX_REPORT_BYTES, signal}: AskOptions,
 ): Promise<PeerAnswer> => {
 	const {uuid, address, port} = peer;
-	const url = `http://${hostPort(address, port)}/v1/status`;
-	const path = asker === undefined ? '/v1/status' : `/v1/status?member=${asker}`;
+	const where = hostPort(address, port);
 	const invalid = (problem: string, other?: NodeUuid): PeerAnswer => ({
 		kind: 'invalid',
-		problem: `${url}: ${problem}`,
+		problem: `${where}: ${problem}`,
 		address,
 		...(other && {other}),
 	});
@@ -57,26 +72,46 @@ export const askAddress = async (
 		asking.abort();
 	}, timeoutMs);
 	let answered = false as boolean;
-	try {
-		const {status, body} = await exchange({
-			target: {host: address, port, path, headers: {accept: 'application/json'}},
-			maxBytes,
-			signal: asking.signal,
-			onAnswer: () => {
-				answered = true;
-			},
+	const connect = async (): Promise<TlsConnection> => connectTls(peer, credentials.key, asking.signal);
+	const sync = async (send: 'all' | 'chain'): ReturnType<typeof syncKeyring> => {
+		using connection = await connect();
+		return await syncKeyring(connection, credentials, send);
+	};
+	/** @returns Undefined if either side does not accept the other's key. */
+	const attempt = async (): Promise<PeerAnswer | undefined> => {
+		using connection = await connect();
+		const owner = credentials.keyring.ownerOf(connection.fingerprint);
+		if (owner === undefined) return undefined;
+		if (owner !== uuid) return invalid(`it is node ${owner}, not ${uuid}`, owner);
+		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
+			answered = !isLate;
+			throw error;
 		});
-		if (status !== 200) return invalid(`it answered with HTTP status ${status}`);
-		const read = parseReport(body);
-		if (read.kind === 'invalid') return invalid(`not a status report: ${read.problem}`);
-		const {report} = read;
-		const {uuid: other} = report.node;
-		if (other !== uuid) return invalid(`it is node ${other}, not ${uuid}`, other);
+		if (report === undefined) return undefined;
+		if (report.node.uuid !== uuid) return invalid(`it reports as node ${report.node.uuid}, not ${uuid}`);
 		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started)};
+	};
+	try {
+		let answer = await attempt();
+		if (answer === undefined) {
+			// One of the two keyrings may be stale.
+			const {records, has} = await sync('chain');
+			answer = records.length > 0 ? await attempt() : undefined;
+			return (
+				answer ?? {kind: 'untrusted', problem: `${where}: it is not in the same cluster as this node`, has}
+			);
+		}
+		if (answer.kind === 'report' && answer.report.keyring !== credentials.keyring.digest)
+			await sync('all').catch(() => undefined);
+		return answer;
 	} catch (error) {
-		if (error instanceof TooLargeError) return invalid(error.message);
+		if (isNotTls(error))
+			return {
+				kind: 'untrusted',
+				problem: `${where}: it does not use TLS, so it runs HekaFS 0.2 or another program`,
+			};
 		const problem = isLate ? `no whole answer within ${timeoutMs} ms` : errorMessage(error);
-		return answered ? invalid(problem) : {kind: 'silent', problem: `${url}: ${problem}`};
+		return answered ? invalid(problem) : {kind: 'silent', problem: `${where}: ${problem}`};
 	} finally {
 		clearTimeout(timer);
 		unlink();

@@ -81,10 +81,7 @@ const readPeers = (peers: readonly unknown[]): PeerStatus => {
 		if (uuid === undefined) return problem('a peer has no valid UUID');
 		// A peer whose name is invalid can't be asked, but still counts as a member: it may belong to a filesystem.
 		if (uuid === NO_UUID) unidentified.push(addresses[0] ?? 'a peer without a valid name');
-		else {
-			const member = {uuid, addresses, connected: asText(peer['connected']) === '1'};
-			members.set(uuid, asText(peer['stateStr']) === 'Peer Rejected' ? {...member, rejects: true} : member);
-		}
+		else members.set(uuid, {uuid, addresses, connected: asText(peer['connected']) === '1'});
 	}
 	return {kind: 'members', members: [...members.values()], unidentified};
 };

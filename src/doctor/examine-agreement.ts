@@ -51,8 +51,6 @@ const SERVER = /([^\s(]+) \(([0-9a-f]{8}-[0-9a-f-]{27})\)/;
 const BRICK_LOST = /its brick is lost/;
 /** The brick waits for space on the disk of this directory. */
 const BRICK_FULL = /the disk of (\/.*) is full$/;
-/** A mount fails for a reason that another mount would not mend. */
-const NOT_ADMITTED = /do not admit this node/;
 
 const uuidIn = (text: string): string => SERVER.exec(text)?.[2] ?? '';
 
@@ -144,12 +142,6 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 		case 'mount-failed':
 		case 'mount-silent':
 		case 'epoch-differs':
-			if (NOT_ADMITTED.test(reason.text))
-				return {
-					on: report.set?.servers[0]?.address ?? 'a config server',
-					command: `gluster peer probe ${quote(report.node.hostname)}`,
-					text: 'Makes it a member; the bricks admit it within half a minute.',
-				};
 			return remedy(hfs(at, 'remount'), 'Mounts what is recorded anew, beside the mount in use.');
 		case 'markers-unreadable':
 			return remedy(hfs(at, 'verify'), `Looks again. ${reason.remedy}`);
@@ -167,6 +159,9 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 			);
 		case 'two-filesystems':
 			return changingOver(reported, reason.remedy);
+		case 'not-joined':
+		case 'peer-untrusted':
+		case 'port-in-use':
 		case 'copy-not-kept':
 		case 'filesystem-differs':
 			return remedy(null, reason.remedy);

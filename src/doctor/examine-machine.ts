@@ -1,5 +1,4 @@
 /** Judges this machine alone: settings, programs, disks, mounts, names, time limits. Pure. */
-import {CERTIFICATE_PROBLEM} from '../gluster/tls.ts';
 import {hfs, installGlusterfs, showSpace, startGlusterd, startHere, wholeDisk} from './commands.ts';
 import {
 	type CheckName,
@@ -91,16 +90,6 @@ export const judged = <T>(check: CheckName, fact: Seen<T>, judge: (value: T) => 
 
 /** For `FILE:LINE: what is wrong`, the command turns the line into a comment. Other problems have no command. */
 const settingFinding = (text: string): Finding => {
-	if (text.startsWith(CERTIFICATE_PROBLEM)) {
-		const remedy = here(
-			null,
-			'Put new certificates on all nodes (docs/SECURITY.md), and only then restart hekafsd.',
-		);
-		const found = finding('config-invalid', 'certificates', text, remedy);
-		return text.includes(' is valid until ')
-			? {...found, severity: 'warning', why: 'hekafsd does not start once it has expired'}
-			: found;
-	}
 	const [, file, line] = /^(\/[^:]+):(\d+): /.exec(text) ?? [];
 	const remedy =
 		file === undefined || line === undefined

@@ -89,11 +89,16 @@ export const CATALOGUE = {
 		'problem',
 		'bricks and hekafsd need these ports between all nodes, both ways',
 	),
+	'port-in-use': entry(
+		'ports',
+		'problem',
+		'hekafsd or its brick cannot listen, so other nodes cannot reach it',
+	),
 	'brick-unreachable': entry('ports', 'problem', 'what is written now misses that server'),
 	'clock-differs': entry(
 		'clocks',
 		'problem',
-		'a change by a node whose clock is wrong can be missed by the others; beyond 30 s they refuse its requests',
+		'a change by a node whose clock is wrong can be missed by the others',
 	),
 	'glusterfs-differs': entry(
 		'versions',
@@ -113,6 +118,12 @@ export const CATALOGUE = {
 	),
 	'no-filesystem': entry('agreement', 'problem', 'there is nothing to mount'),
 	'no-members': entry('agreement', 'problem', 'there is nobody from whom the filesystem could be mounted'),
+	'not-joined': entry(
+		'agreement',
+		'problem',
+		'a node without a listed key can neither mount the filesystem nor serve it',
+	),
+	'peer-untrusted': entry('agreement', 'warning', 'that peer gets no data, and its brick counts as down'),
 	'two-filesystems': entry('agreement', 'problem', WRITES_STOP),
 	'filesystem-differs': entry('agreement', 'problem', WRITES_STOP),
 	'marker-missing': entry('agreement', 'problem', WRITES_STOP),

@@ -1,9 +1,8 @@
 /** Removes from texts what must not leave the machine: secrets, tokens, names of the tree. Pure. */
+import {TOKEN_PATTERN} from '../membership/join-token.ts';
 import {type PluginsReport} from '../membership/report.ts';
 
 export interface MaskOptions {
-	/** Texts that are replaced wherever they occur, such as the cluster's secret. */
-	readonly secrets: readonly string[];
 	/** Our own directories, whose paths may be shown; anything deeper than `bricks/ID` belongs to the tree. */
 	readonly shown: readonly string[];
 	/** Directories that hold the tree, or held it: only the directory itself is shown. */
@@ -15,6 +14,7 @@ const PATH = '‹path›';
 
 /** Forms of secrets in logs and settings. The first group of a pattern, if there is one, stays. */
 const TOKENS: readonly RegExp[] = [
+	TOKEN_PATTERN,
 	/-----BEGIN [^-]+-----[^]*?(?:-----END [^-]+-----|$)/g,
 	/((?:pass(?:word|wd|phrase)?|secret|token|credentials?|api[-_]?key|private[-_]?key|cookie|signature)["']?\s*[=:]\s*["']?)[^\s"',;&]+/gi,
 	/(authorization["']?\s*[=:]\s*["']?(?:(?:basic|bearer|digest|token)\s+)?)[^\s"',;]+/gi,
@@ -27,9 +27,8 @@ const TOKENS: readonly RegExp[] = [
 ];
 
 /** @returns the text without secrets; paths stay */
-export const maskSecrets = (text: string, {secrets}: Pick<MaskOptions, 'secrets'>): string => {
+export const maskSecrets = (text: string): string => {
 	let masked = text;
-	for (const secret of secrets) masked = masked.replaceAll(secret, SECRET);
 	for (const form of TOKENS)
 		masked = masked.replaceAll(
 			form,
@@ -63,7 +62,7 @@ const KEPT = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\
  * @returns the line without secrets and without names of the tree
  */
 export const maskLine = (line: string, options: MaskOptions): string => {
-	const text = maskSecrets(line, options);
+	const text = maskSecrets(line);
 	for (const match of text.matchAll(SUSPECT)) {
 		const [found] = match;
 		const path = found.replace(/[.:]+$/, '');

@@ -3,7 +3,6 @@ import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {findByName} from '../gluster/process.ts';
-import {readTls} from '../gluster/tls.ts';
 import {queryControl} from '../http/control-client.ts';
 import {parseReport, type StatusReport} from '../membership/report.ts';
 import {type DaemonConfig, parseDaemonConfig} from '../settings/config.ts';
@@ -50,15 +49,9 @@ const runningIn = async (run: string): Promise<Process | null> => {
 	return {pid, args: words.slice(at + 1), environment};
 };
 
-/** Certificates that end sooner are reported: without new ones hekafsd does not start then, and nodes can't connect any more. */
-const CERTIFICATE_WARNING_MS = 14 * 86_400_000;
-
 const problemsOf = (): readonly string[] => {
 	try {
-		const {backend, tls} = parseDaemonConfig([]);
-		// First those with which it does not start now.
-		for (const aheadMs of backend.kind === 'gluster' ? [0, CERTIFICATE_WARNING_MS] : [])
-			readTls(tls, new Date(Date.now() + aheadMs));
+		parseDaemonConfig([]);
 		return [];
 	} catch (error) {
 		if (!(error instanceof HekafsError)) throw error;

@@ -3,8 +3,9 @@ import {join} from 'node:path';
 import {askPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
-import {postSigned} from '../http/peer-client.ts';
+import {PeerClient} from '../http/peer-client.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
+import {type Credentials} from '../keys/key-store.ts';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {parseReachAnswer, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
@@ -88,27 +89,22 @@ export interface MemberQuery {
 	readonly set: ServerSet | null;
 	readonly peerPort: number;
 	/** Undefined when this node has none. */
-	readonly secret: string | undefined;
+	readonly credentials: Credentials | undefined;
 	/** Ports of this node that others need. */
 	readonly ownPorts: readonly number[];
 	readonly signal: AbortSignal;
 }
 
-const askReach = async (uuid: NodeUuid, address: string, asking: MemberQuery): Promise<Seen<ReachAnswer>> => {
-	const {secret, self, ownPorts, peerPort, signal} = asking;
+const askReach = async (
+	uuid: NodeUuid,
+	address: string,
+	credentials: Credentials,
+	{ownPorts, peerPort}: MemberQuery,
+): Promise<Seen<ReachAnswer>> => {
 	const unseen = (problem: string): Seen<ReachAnswer> => ({kind: 'unseen', problem});
-	if (secret === undefined || self === null)
-		return unseen(
-			`node ${uuid} is not asked whether it reaches this one: this node has no secret of the cluster yet`,
-		);
 	try {
-		const reply = await postSigned(
-			address,
-			peerPort,
-			PEER_PATHS.reach,
-			{from: self, ports: ownPorts},
-			{secret, to: uuid, timeoutMs: REACH_TIMEOUT_MS, signal},
-		);
+		const client = new PeerClient({credentials, addressesOf: () => [address], port: peerPort});
+		const reply = await client.send(uuid, PEER_PATHS.reach, {ports: ownPorts}, REACH_TIMEOUT_MS);
 		const answer = parseReachAnswer(reply);
 		if (answer !== undefined) return {kind: 'seen', value: answer};
 		return unseen(`node ${uuid} answered something else: run the same version of HekaFS on all nodes`);
@@ -121,7 +117,7 @@ const seeMember = async (
 	{uuid, addresses}: Pick<Member, 'uuid' | 'addresses'>,
 	asking: MemberQuery,
 ): Promise<MemberSeen> => {
-	const {set, peerPort: port, signal} = asking;
+	const {set, peerPort: port, credentials, signal} = asking;
 	const brickPort = set?.servers.find(server => server.uuid === uuid)?.port;
 	const first = addresses[0] ?? uuid;
 	const ports = [port, GLUSTERD_PORT, ...(brickPort === undefined ? [] : [brickPort])];
@@ -132,8 +128,8 @@ const seeMember = async (
 	];
 	const askedAtMs = Date.now();
 	const answer =
-		http.result === 'open'
-			? await askPeer({uuid, addresses, port}, {timeoutMs: ASK_TIMEOUT_MS, signal})
+		http.result === 'open' && credentials !== undefined
+			? await askPeer({uuid, addresses, port}, {credentials, timeoutMs: ASK_TIMEOUT_MS, signal})
 			: undefined;
 	const answeredAtMs = Date.now();
 	const problem =
@@ -163,7 +159,9 @@ const seeMember = async (
 					}
 				: report,
 		reach:
-			answer?.kind === 'report' ? await askReach(uuid, answer.address, asking) : {kind: 'unseen', problem},
+			answer?.kind === 'report' && credentials !== undefined
+				? await askReach(uuid, answer.address, credentials, asking)
+				: {kind: 'unseen', problem},
 	};
 };
 

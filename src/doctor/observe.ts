@@ -3,6 +3,7 @@ import {networkInterfaces, hostname} from 'node:os';
 import {join} from 'node:path';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
+import {type Credentials, readCredentials} from '../keys/key-store.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
@@ -92,12 +93,12 @@ const seeUnits = async (): Promise<readonly string[]> => {
 	return known.flat();
 };
 
-const SECRET = /^[0-9a-f]{64}$/;
-
-/** This node's copy of the cluster's secret; undefined: it has none yet. */
-export const secretOf = async (state: string): Promise<string | undefined> => {
-	const text = (await readSmall(join(state, 'secret'), 256).catch(() => undefined))?.toString().trim();
-	return text !== undefined && SECRET.test(text) ? text : undefined;
+const credentialsIn = (state: string): Credentials | undefined => {
+	try {
+		return readCredentials(state);
+	} catch {
+		return undefined;
+	}
 };
 
 const setOf = ({report}: DaemonSeen, state: Seen<NodeState | null>) =>
@@ -161,7 +162,7 @@ export const collect = async ({
 						self: uuid,
 						set,
 						peerPort: config.peerPort,
-						secret: await secretOf(config.state),
+						credentials: credentialsIn(config.state),
 						ownPorts: [config.listen.port, ...(ownBrick == null ? [] : [ownBrick.port])].filter(
 							port => port > 0,
 						),

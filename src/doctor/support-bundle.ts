@@ -38,7 +38,7 @@ export const NEVER: readonly LeftOut[] = [
 		why: 'they hold the configuration itself',
 	},
 	{what: 'the journal', why: 'it names users and paths'},
-	{what: 'the secret of the cluster', why: 'whoever has it can direct every node'},
+	{what: 'the private key of this node', why: 'it gives access to all files of the cluster'},
 	{what: 'the environment and command lines of processes', why: 'they may hold passwords'},
 	{what: 'comments and unknown lines of the configuration file', why: 'they may hold anything'},
 	{
@@ -54,7 +54,6 @@ export interface BundleSource {
 	readonly state: NodeState | null;
 	/** Number of the private mount in use, 0: none. */
 	readonly generation: number;
-	readonly secret: string | undefined;
 }
 
 /** One piece of text; undefined when there is none. It may fail. */
@@ -63,11 +62,10 @@ interface Piece {
 	readonly text: () => Promise<string | undefined>;
 }
 
-export const maskOptions = ({config, secret, state}: BundleSource): MaskOptions => {
+export const maskOptions = ({config, state}: BundleSource): MaskOptions => {
 	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir} = config;
 	const {backend} = config;
 	return {
-		secrets: secret === undefined ? [] : [secret],
 		shown: [
 			run,
 			log,
@@ -221,7 +219,7 @@ export const gather = async (
 ): Promise<Bundle> => {
 	const options = maskOptions(source);
 	const {config} = source;
-	const plain = (text: string): string => maskSecrets(text, options);
+	const plain = (text: string): string => maskSecrets(text);
 	const json = (value: unknown): string => toJsonText(maskJson(value, text => maskLine(text, options)));
 	const pieces: readonly Piece[] = [
 		{name: 'doctor.json', text: async () => Promise.resolve(json(diagnosis))},

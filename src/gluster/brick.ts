@@ -2,6 +2,7 @@
 import {constants, existsSync} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
 import {HekafsError} from '../errors.ts';
+import {describeListener} from '../posix/tcp-sockets.ts';
 import {isFull, noSpace, pidFileOf, runningWith, startDaemon, stopDaemon} from './daemon.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
@@ -33,10 +34,14 @@ export const brickFailure = (
 	const cause = new Error(messages.slice(0, 3).join('; ') || `glusterfsd ended with exit code ${exitCode}`);
 	const says = (pattern: RegExp): boolean => messages.some(message => pattern.test(message));
 	if (says(/Address already in use|Port is already in use/i))
-		return new HekafsError('HEKAFS_PORT_IN_USE', `Port ${port} is in use, so the brick can't listen`, {
-			cause,
-			remedy: `See who has it (ss -ltnp 'sport = :${port}') and end that, or choose another --brick-port, restart hekafsd, and only then run: hfs_config serve --rebuild`,
-		});
+		return new HekafsError(
+			'HEKAFS_PORT_IN_USE',
+			`Port ${port} is in use by ${describeListener(port)}, so the brick can't listen`,
+			{
+				cause,
+				remedy: `Stop that process, or choose another --brick-port, restart hekafsd, and only then run: hfs_config serve --rebuild`,
+			},
+		);
 	if (says(/No space left on device|Disk quota exceeded/i)) return noSpace(directory, cause);
 	if (says(/mismatching volume-id/i))
 		return new HekafsError('HEKAFS_BRICK_FAILED', `${directory} is a brick of another filesystem`, {

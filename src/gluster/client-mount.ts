@@ -143,17 +143,11 @@ export const clientArguments = (o: ClientMountOptions): string[] => [
 const isOurs = (mount: Mount | undefined, connection?: number): mount is Mount =>
 	mount?.type === GLUSTER_MOUNT_TYPE && (connection === undefined || mount.minor === connection);
 
-const mountFailed = (o: ClientMountOptions, why: string): HekafsError => {
-	if (/Authentication failed/i.test(why))
-		return new HekafsError('HEKAFS_NOT_ADMITTED', 'The config servers do not admit this node', {
-			cause: new Error(why),
-			remedy: 'It has to be a member of their cluster: `gluster peer probe HOST` on one of them.',
-		});
-	return new HekafsError('HEKAFS_MOUNT_FAILED', `Can't mount the config filesystem on ${o.directory}`, {
+const mountFailed = (o: ClientMountOptions, why: string): HekafsError =>
+	new HekafsError('HEKAFS_MOUNT_FAILED', `Can't mount the config filesystem on ${o.directory}`, {
 		cause: new Error(why),
 		remedy: `Read the lines with " E " at the end of ${o.logFile}.`,
 	});
-};
 
 /** glusterfs always exits with 0, and a client that a brick refuses unmounts itself again: only the mount table counts. */
 const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Promise<Mount> => {

@@ -1,6 +1,7 @@
 /** GlusterFS volfiles: their syntax, the brick's volfile, and those of all clients of the bricks. Pure. */
 import {isIPv6} from 'node:net';
 import {HekafsError} from '../errors.ts';
+import {type TlsFiles} from '../keys/key-store.ts';
 import {isAddress, isPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts';
@@ -76,26 +77,14 @@ const TRANSPORT_OPTIONS: Translator['options'] = {
 	'transport.socket.keepalive-count': UNACKNOWLEDGED_S / PROBE_INTERVAL_S,
 };
 
-/** Absolute paths of PEM files. */
-export interface TlsFiles {
-	/** Of this node, signed by the authority. */
-	readonly certificate: string;
-	readonly key: string;
-	/** Clients with a certificate signed by it are admitted, from members' addresses. */
-	readonly authority: string;
-}
-
-/** @param tls undefined: no TLS. Both ends must use it, or neither */
-const transportOptions = (tls: TlsFiles | undefined): Translator['options'] =>
-	tls === undefined
-		? TRANSPORT_OPTIONS
-		: {
-				...TRANSPORT_OPTIONS,
-				'transport.socket.ssl-enabled': 'on',
-				'transport.socket.ssl-own-cert': tls.certificate,
-				'transport.socket.ssl-private-key': tls.key,
-				'transport.socket.ssl-ca-list': tls.authority,
-			};
+/** @param trusted the file with the certificates that the other end may present; they are self-signed, so each is its own authority */
+const transportOptions = ({identity}: TlsFiles, trusted: string): Translator['options'] => ({
+	...TRANSPORT_OPTIONS,
+	'transport.socket.ssl-enabled': 'on',
+	'transport.socket.ssl-own-cert': identity,
+	'transport.socket.ssl-private-key': identity,
+	'transport.socket.ssl-ca-list': trusted,
+});
 
 /** How often posix checks that its disk still takes writes; if not, it stops the brick (GlusterFS' default). */
 const HEALTH_CHECK_INTERVAL_S = 30;
@@ -120,30 +109,15 @@ export interface BrickVolfileOptions {
 	 */
 	readonly brickDirectory: string;
 	readonly port: number;
-	/**
-	 * The clients that may connect: addresses, `a.b.c.d/len` networks or `*`. The same on all servers: a client that one of them refuses
-	 * unmounts.
-	 */
-	readonly allowAddresses: readonly string[];
 	/** All addresses when absent. */
 	readonly bindAddress?: string | undefined;
-	readonly tls?: TlsFiles | undefined;
+	readonly tls: TlsFiles;
 }
 
-const NETWORK = /^(.+)\/(\d{1,3})$/;
-const isAllowed = (text: string): boolean => {
-	const network = NETWORK.exec(text);
-	if (network === null) return text === '*' || isAddress(text);
-	return isAddress(network[1]!) && Number(network[2]) <= 128;
-};
-
 const problemOf = (options: BrickVolfileOptions): string | undefined => {
-	const {brickDirectory, port, allowAddresses, bindAddress} = options;
+	const {brickDirectory, port, bindAddress} = options;
 	if (!brickDirectory.startsWith('/')) return `not an absolute path: ${JSON.stringify(brickDirectory)}`;
 	if (!isPort(port)) return `not a port: ${port}`;
-	if (allowAddresses.length === 0) return 'nobody is allowed to connect';
-	const refused = allowAddresses.find(a => !isAllowed(a));
-	if (refused !== undefined) return `not an address: ${JSON.stringify(refused)}`;
 	if (bindAddress !== undefined && !isAddress(bindAddress))
 		return `not an address: ${JSON.stringify(bindAddress)}`;
 	return undefined;
@@ -157,7 +131,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 	const problem = problemOf(options);
 	if (problem !== undefined)
 		throw new HekafsError('HEKAFS_STATE_INVALID', `can't make the brick's volfile: ${problem}`);
-	const {set, brickDirectory, port, allowAddresses, bindAddress} = options;
+	const {set, brickDirectory, port, bindAddress} = options;
 	const exported = exportName(set);
 	const translators: readonly Translator[] = [
 		{
@@ -211,8 +185,9 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				'transport.address-family': bindAddress !== undefined && isIPv6(bindAddress) ? 'inet6' : 'inet',
 				...(bindAddress === undefined ? {} : {'transport.socket.bind-address': bindAddress}),
 				'transport.socket.listen-port': port,
-				...transportOptions(options.tls),
-				[`auth.addr.${exported}.allow`]: allowAddresses.join(','),
+				...transportOptions(options.tls, options.tls.members),
+				// The client's certificate decides, not its address.
+				[`auth.addr.${exported}.allow`]: '*',
 				'auth-path': exported,
 			},
 			subvolumes: [exported],
@@ -248,7 +223,7 @@ interface ClientVolfileOptions {
 	readonly under?: ServerSet | undefined;
 	/** Adds open-behind, quick-read and md-cache: faster random stats, no other gain. Off by default. */
 	readonly performance?: boolean | undefined;
-	readonly tls?: TlsFiles | undefined;
+	readonly tls: TlsFiles;
 }
 
 const client = (
@@ -270,13 +245,11 @@ const client = (
 			'remote-host': address,
 			'remote-port': server.port,
 			'remote-subvolume': exportName(under),
-			...transportOptions(tls),
+			// Only this server's key is accepted. AFR would otherwise blame the wrong replica when two addresses are mixed up.
+			...transportOptions(tls, tls.memberFile(server.uuid)),
 			'ping-timeout': pingTimeoutS,
 			'frame-timeout': FRAME_TIMEOUT_S,
 			'send-gids': 'true',
-			// Only root can take a port below 1024. When no node has a client without this any more (0.2.0 and older), the bricks can demand it
-			// (`rpc-auth-allow-insecure off`), which shuts out programs of users on the members.
-			'client-bind-insecure': 'off',
 			// The overlay appends with O_DIRECT, so that the kernel does not divide an append. The bricks would take the flag to promise
 			// aligned buffers.
 			'filter-O_DIRECT': 'on',

@@ -11,7 +11,6 @@ import {type Look, lookThrough, passes, QuorumWatch, seesAll} from './look.ts';
 import {type Node} from './node.ts';
 import {type GenerationMount, sleep} from './ports.ts';
 import {brickProblem, ownServer, startBrick, startServing} from './serving.ts';
-import {readSecret} from './store.ts';
 
 /** A look through a mount, and the verdict on it. */
 export interface Judged {
@@ -241,13 +240,6 @@ export const switchTo = async (
 	node.switching.end();
 	// Runs `#moveGate` of loop.ts, which opens the gate.
 	node.switched();
-	try {
-		const secret = await readSecret(mount.looking);
-		if (secret !== undefined) node.ports.stateStore.writeSecret(secret);
-	} catch (error) {
-		// Others can't tell a node without the secret of changes, but it notices them by itself.
-		node.ports.log(`the cluster's secret is not kept: ${inOneLine(error)}`);
-	}
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 

@@ -86,9 +86,8 @@ export class AllReady {
 
 	/** @returns whether the node has answered */
 	async #ask(peer: NodeUuid, request: PeerRequest): Promise<boolean> {
-		const {peers, stateStore} = this.#node.ports;
 		try {
-			await peers.post(peer, request, stateStore.readSecret() ?? '');
+			await this.#node.ports.peers.post(peer, request);
 			return true;
 		} catch (error) {
 			if (errorCodeOf(error) === 'HEKAFS_BUSY') throw error;

@@ -3,11 +3,11 @@ import {inOneLine, errorCodeOf, HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {isToRejoin, type NodeState} from '../membership/node-state.ts';
-import {reasonFor, serverNames} from '../membership/reasons.ts';
+import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorumWithout, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Decision} from './decide.ts';
 import {adopt, adoptRecorded, reconnect, remember, retiredState, switchTo, untilAgreed} from './adopt.ts';
-import {giveWay, settle, settleFounding} from './change/settle.ts';
+import {settle, settleFounding} from './change/settle.ts';
 import {type Look} from './look.ts';
 import {type Node} from './node.ts';
 import {brickProblem, dropBrick, startBrick, startSelfHeal, startServing, whereKept} from './serving.ts';
@@ -21,7 +21,6 @@ export type Correction =
 	| {readonly kind: 'become-retired'; readonly set: ServerSet; readonly directory: string}
 	| {readonly kind: 'settle'; readonly change: SetChange}
 	| {readonly kind: 'settle-founding'; readonly set: ServerSet}
-	| {readonly kind: 'give-way'; readonly set: ServerSet}
 	| {readonly kind: 'adopt-recorded'; readonly set: ServerSet}
 	| {readonly kind: 'adopt'; readonly set: ServerSet; readonly why: string}
 	| {readonly kind: 'reconnect'; readonly set: ServerSet}
@@ -44,8 +43,6 @@ export interface CorrectionFacts {
 	readonly orphaned: boolean;
 	/** The newest set that a peer with our filesystem reports (with any filesystem, while this node has none). */
 	readonly newestKnown: ServerSet | undefined;
-	/** The set of another filesystem, to which ours gives way since nobody has used it. */
-	readonly givesWayTo: ServerSet | undefined;
 	readonly mounted: ServerSet | undefined;
 	readonly mountAlive: boolean;
 	/** For how long the mount in use has been silent. */
@@ -75,8 +72,6 @@ export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 		return pendingCorrection(facts, change);
 	if (directory !== undefined && !hasServer(target, facts.self))
 		return {kind: 'become-retired', set: target, directory};
-	if (directory !== undefined && facts.givesWayTo !== undefined)
-		return {kind: 'give-way', set: facts.givesWayTo};
 	if (target !== known) return {kind: 'adopt', set: target, why: `a peer reports epoch ${target.epoch}`};
 	if (state?.founding === true) return {kind: 'settle-founding', set: target};
 	// The brick is started first, since the mount may need it. If it can't be started, the filesystem is mounted through the others before
@@ -121,8 +116,6 @@ export const describeCorrection = (correction: Correction): string => {
 			return `settle with the servers of epoch ${correction.change.from.epoch} whether epoch ${correction.change.to.epoch} follows, and complete or undo it`;
 		case 'settle-founding':
 			return `finish or undo the founding of filesystem ${correction.set.filesystemId}`;
-		case 'give-way':
-			return `give up the filesystem that was founded here and that nobody has used, for ${correction.set.filesystemId} of ${serverNames(correction.set)}`;
 		case 'adopt-recorded':
 			return `mount the servers of epoch ${correction.set.epoch}, which the filesystem records`;
 		case 'adopt':
@@ -193,9 +186,6 @@ export const correct = async (
 			case 'settle-founding':
 				await settleFounding(node);
 				break;
-			case 'give-way':
-				await giveWay(node, correction.set);
-				break;
 			case 'adopt-recorded':
 				await adoptRecorded(node, correction.set);
 				break;
@@ -218,8 +208,6 @@ export const correct = async (
 				correction.kind,
 			) || /^HEKAFS_BRICK_/.test(errorCodeOf(error) ?? '');
 		if (aboutBrick) node.problems.set('brick', brickProblem(error));
-		else if (errorCodeOf(error) === 'HEKAFS_NOT_ADMITTED')
-			node.problems.set('mount', reasonFor.notAdmitted());
 		else node.problems.set('mount', reasonFor.mountFailed(text));
 	}
 };

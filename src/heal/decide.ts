@@ -20,14 +20,12 @@ export interface Facts {
 	/** The change of the set under way, as a sentence; undefined when there is none or it took too long. */
 	readonly switching: string | undefined;
 	readonly stopping: boolean;
-	/** Reasons that close the gate whatever the mount shows: two filesystems in one cluster. */
+	/** Reasons that close the gate whatever the mount shows: two filesystems in one cluster, or a node that has not joined. */
 	readonly blocking: readonly Reason[];
 	/** Problems beyond the mount: of this node's brick or its self-heal daemon. */
 	readonly problems: readonly Reason[];
 	/** Facts that may explain a closed gate, but are no problems by themselves. */
 	readonly hints: readonly Reason[];
-	/** Whether the cluster no longer takes this node for a member. */
-	readonly detached: boolean;
 	/** Why bricks do not run, as their servers report. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 	/** Why nothing is mounted. */
@@ -84,10 +82,7 @@ export const decide = (facts: Facts): Decision => {
 			const lost = hasQuorum(set, reachable)
 				? reasonFor.markersUnreadable(problem)
 				: reasonFor.tooFewServers(set, reachable);
-			// The bricks refuse a detached node, so what its mount shows is misleading.
-			const reasons = facts.detached
-				? [reasonFor.notAdmitted(), ...facts.problems.filter(({code}) => code !== 'mount-failed')]
-				: [lost, ...explained(facts, set, reachable), ...facts.problems, ...facts.hints];
+			const reasons = [lost, ...explained(facts, set, reachable), ...facts.problems, ...facts.hints];
 			return passes(look, facts.failedForMs, facts.ownServer)
 				? closed('switching', 'unknown', reasons)
 				: closedOrSwitching(facts, 'unknown', reasons);
@@ -108,7 +103,8 @@ const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision
 	// The repair reports split brain itself, with the number of files.
 	const named = facts.problems.some(({code}) => code === 'split-brain');
 	const heals = healReasons(facts.heals).filter(({code}) => !(named && code === 'split-brain'));
-	const reasons = [...down, ...(down.length > 0 ? [] : heals), ...facts.problems];
+	const untrusted = facts.hints.filter(({code}) => code === 'peer-untrusted');
+	const reasons = [...down, ...(down.length > 0 ? untrusted : heals), ...facts.problems];
 	return open(facts, reasons, judgement, down.length > 0 || healReasons(facts.heals).length > 0);
 };
 

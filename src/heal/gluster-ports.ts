@@ -1,6 +1,5 @@
 /** Implements the ports of heal/ with GlusterFS: volfiles made from server sets, processes from gluster/, I/O through backing/. */
 import {readFileSync, writeFileSync} from 'node:fs';
-import {connect} from 'node:net';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {Backings} from '../backing/backing.ts';
@@ -32,35 +31,24 @@ import {HekafsError} from '../errors.ts';
 import {formatBrickClock} from '../membership/brick-clock.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts';
-import {
-	brickVolfile,
-	clientName,
-	clientVolfile,
-	countingVolfile,
-	shdVolfile,
-	type TlsFiles,
-} from '../gluster/volfile.ts';
-import {Admission} from './admission.ts';
+import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
+import {isBrickReachable} from '../keys/brick-probe.ts';
+import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
 import {backingStore} from './store.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;
 	readonly runDirectory: string;
 	readonly logDirectory: string;
-	/** hekafsd's --state. */
-	readonly stateDirectory: string;
 	readonly brickDirectory: string;
 	readonly retiredDirectory: string;
 	/** For the next brick with which this node joins. */
 	readonly brickPort: number;
 	/** The port by which the others know this node's brick; undefined while it has none. */
 	readonly joinedPort: () => number | undefined;
-	/** Names and addresses of all members, which the brick admits; undefined while glusterd does not tell. */
-	readonly memberAddresses: () => readonly string[] | undefined;
 	/** A member's name at this node's glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
-	/** Undefined: no TLS. */
-	readonly tls: TlsFiles | undefined;
+	readonly keys: KeyStore;
 }
 
 /** Where a generation is mounted, and the name of its files in the run directory. */
@@ -79,30 +67,6 @@ const CONNECT_LIMIT_MS = 10_000;
 const REFUSED_LIMIT_MS = 3000;
 const CONNECT_AGAIN_MS = 200;
 const META_MAX_BYTES = 64 * 1024;
-/** @param timeoutMs includes finding the host's address */
-const canConnect = async (host: string, port: number, timeoutMs: number): Promise<boolean> =>
-	new Promise<boolean>(resolve => {
-		const socket = connect({host, port, timeout: timeoutMs});
-		const done = (result: boolean) => {
-			socket.destroy();
-			resolve(result);
-		};
-		socket
-			.once('connect', () => done(true))
-			.once('error', () => done(false))
-			.once('timeout', () => done(false));
-	});
-
-/** Servers whose brick takes a TCP connection. */
-export const reachableServers = async (
-	set: ServerSet,
-	addressOf: (server: Server) => string,
-): Promise<ReadonlySet<NodeUuid>> => {
-	const open = await Promise.all(
-		set.servers.map(async s => canConnect(addressOf(s), s.port, CONNECT_TIMEOUT_MS)),
-	);
-	return new Set(set.servers.filter((_, i) => open[i]).map(server => server.uuid));
-};
 
 /**
  * Carries out an action that is needed only after the machine was off.
@@ -121,17 +85,11 @@ export class GlusterPorts implements Mounts, Bricks {
 	readonly marks = new ChangeMarks();
 	readonly #o: GlusterPortsOptions;
 	#generation = 0;
-	readonly #admission: Admission;
 	/** The brick's last volfile: the loop compares it with that of the running brick every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
 
 	constructor(options: GlusterPortsOptions) {
 		this.#o = options;
-		this.#admission = new Admission({
-			self: options.self,
-			members: options.memberAddresses,
-			file: path.join(options.stateDirectory, 'addresses.json'),
-		});
 	}
 
 	/**
@@ -141,14 +99,27 @@ export class GlusterPorts implements Mounts, Bricks {
 	readonly addressOf = ({uuid, address}: Server): string =>
 		uuid === this.#o.self ? '127.0.0.1' : (this.#o.addressOf(uuid) ?? address);
 
-	/** The client volfile of a set as this node uses it; also what `hfs_config volfile` prints. */
-	volfile(set: ServerSet): string {
-		return clientVolfile({set, addressOf: this.addressOf, tls: this.#o.tls});
+	/** The servers whose bricks accept a connection now. A server whose address leads to another machine is not among them. Never rejects. */
+	readonly reachable = async ({servers}: ServerSet): Promise<ReadonlySet<NodeUuid>> => {
+		const results = await Promise.all(
+			servers.map(async server => this.#canConnect(server, CONNECT_TIMEOUT_MS)),
+		);
+		return new Set(servers.filter((_, i) => results[i]).map(({uuid}) => uuid));
+	};
+
+	async #canConnect(server: Server, timeoutMs: number): Promise<boolean> {
+		const {keys: credentials, self} = this.#o;
+		const endpoint = {address: this.addressOf(server), port: server.port};
+		return isBrickReachable(endpoint, server.uuid, {credentials, self}, timeoutMs);
 	}
 
-	/** The certificates for GlusterFS' traffic; undefined: no TLS. */
-	get tls(): TlsFiles | undefined {
-		return this.#o.tls;
+	/** The client volfile of a set as this node uses it; also what `hfs_config volfile` prints. */
+	volfile(set: ServerSet): string {
+		return clientVolfile({set, addressOf: this.addressOf, tls: this.tls});
+	}
+
+	get tls(): TlsFiles {
+		return this.#o.keys.files;
 	}
 
 	get port(): number {
@@ -210,7 +181,7 @@ export class GlusterPorts implements Mounts, Bricks {
 			store: backingStore(backings.of('changes')),
 			backingOf: user => backings.of(user),
 			up,
-			reachable: async () => reachableServers(set, this.addressOf),
+			reachable: async () => this.reachable(set),
 			alive: async () => Promise.resolve(mount.alive()),
 			end: async () => {
 				await backings[Symbol.asyncDispose]();
@@ -229,7 +200,7 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	async start(set: ServerSet, directory: string): Promise<void> {
 		await startBrick({
-			...this.#brick(set, directory, await this.#admission.start(set)),
+			...this.#brick(set, directory),
 			whileStopped: async () => {
 				// glusterfsd refuses any other directory, and says why. Its content is not ours.
 				if (checkBrick(directory, set.filesystemId).kind !== 'ok') return;
@@ -251,7 +222,7 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	async running(set: ServerSet, directory: string): Promise<boolean> {
-		const {volfile} = this.#brick(set, directory, await this.#admission.now(set));
+		const {volfile} = this.#brick(set, directory);
 		return (await runningWith({runDirectory: this.#o.runDirectory, name: 'brick'}, volfile)) !== undefined;
 	}
 
@@ -261,7 +232,7 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	async startSelfHeal(set: ServerSet, under: ServerSet = set): Promise<void> {
 		await startShd({
-			volfile: shdVolfile({set, under, addressOf: this.addressOf, tls: this.#o.tls}),
+			volfile: shdVolfile({set, under, addressOf: this.addressOf, tls: this.tls}),
 			runDirectory: this.#o.runDirectory,
 			logFile: path.join(this.#o.logDirectory, 'self-heal.log'),
 		});
@@ -299,7 +270,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		const startMs = performance.now();
 		for (;;) {
 			const passedMs = performance.now() - startMs;
-			if (await canConnect(this.addressOf(server), server.port, CONNECT_LIMIT_MS - passedMs)) return true;
+			if (await this.#canConnect(server, CONNECT_LIMIT_MS - passedMs)) return true;
 			if (performance.now() - startMs >= REFUSED_LIMIT_MS) return false;
 			await delay(CONNECT_AGAIN_MS);
 		}
@@ -323,7 +294,7 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	async countHeals(set: ServerSet, wanted?: ReadonlySet<NodeUuid>, under: ServerSet = set): Promise<Heals> {
-		const reachable = await reachableServers(set, this.addressOf);
+		const reachable = await this.reachable(set);
 		// A single copy can't be healed. Its index may hold marks of clients that died during a write, but a second server is filled from
 		// it all the same.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};
@@ -331,7 +302,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		if (only.size === 0)
 			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no brick can be asked for its heals');
 		const {pending, splitBrain, bricks} = await countHeals({
-			volfile: countingVolfile({set, under, addressOf: this.addressOf, only, tls: this.#o.tls}),
+			volfile: countingVolfile({set, under, addressOf: this.addressOf, only, tls: this.tls}),
 			tmpDirectory: this.#o.runDirectory,
 		});
 		if (pending === null || splitBrain === null)
@@ -340,10 +311,10 @@ export class GlusterPorts implements Mounts, Bricks {
 		return {pending, splitBrain, unreachable: (wanted?.size ?? set.servers.length) - connected};
 	}
 
-	#brick(set: ServerSet, directory: string, allowAddresses: readonly string[]): BrickOptions {
-		const {self, brickPort, joinedPort, runDirectory, logDirectory, tls} = this.#o;
+	#brick(set: ServerSet, directory: string): BrickOptions {
+		const {self, brickPort, joinedPort, runDirectory, logDirectory} = this.#o;
 		const port = joinedPort() ?? brickPort;
-		const options = {set, self, brickDirectory: directory, port, allowAddresses, tls};
+		const options = {set, self, brickDirectory: directory, port, tls: this.tls};
 		const key = JSON.stringify(options);
 		if (this.#volfile?.key !== key) this.#volfile = {key, text: brickVolfile(options)};
 		return {

@@ -2,15 +2,13 @@
 import {type FilesystemId, type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
-import {type Member, type StatusReport} from '../membership/report.ts';
+import {type StatusReport} from '../membership/report.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasServer, sameSet, type Server, type ServerSet} from '../membership/server-set.ts';
 
 export interface ReportedSet {
 	readonly node: NodeUuid;
 	readonly set: ServerSet;
-	/** Of a filesystem that nobody has used yet. */
-	readonly unused: boolean;
 	/** Whether that node says that it is healthy. */
 	readonly healthy: boolean;
 }
@@ -20,14 +18,18 @@ export interface Knowledge {
 	readonly asked: boolean;
 	/** How many other nodes there are, members and servers; undefined while glusterd does not tell. */
 	readonly members: number | undefined;
+	/** How many nodes the keyring lists, this one included. Absent where all `members` count. */
+	readonly joined?: number;
 	/** The sets that peers report. */
 	readonly sets: readonly ReportedSet[];
 	/** The new sets of the changes that peers carry out now. */
 	readonly acting: readonly SetId[];
 	/** Facts that may explain a problem, but are none by themselves: peers that don't answer. */
 	readonly hints: readonly Reason[];
-	/** Whether this node was detached from the cluster. If that happened while it was off, its own glusterd does not know. */
-	readonly detached: boolean;
+	/** Why this node may not use its filesystem: it has no keyring, or its key was revoked. */
+	readonly notJoined?: Reason | undefined;
+	/** The address of an untrusted peer that says it belongs to a cluster; only for advice. */
+	readonly nearbyCluster?: string | undefined;
 	/** Whether each config server, other than this node, said last that it is healthy. */
 	readonly areServersHealthy?: boolean;
 	/** Why bricks do not run, as their servers report. */
@@ -36,8 +38,8 @@ export interface Knowledge {
 
 /** The sets that these reports name. */
 export const setsIn = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
-	reports.flatMap(({node, set, unused, health}) =>
-		set === null ? [] : [{node: node.uuid, set, unused: unused === true, healthy: health === 'healthy'}],
+	reports.flatMap(({node, set, health}) =>
+		set === null ? [] : [{node: node.uuid, set, healthy: health === 'healthy'}],
 	);
 
 /** Whether servers of `set` have reported it, and each of them that it is healthy. */
@@ -90,7 +92,7 @@ export interface TwoFilesystems {
 
 /** @param own undefined: this node has no filesystem yet */
 export const otherFilesystem = (
-	{sets, members}: Pick<Knowledge, 'sets' | 'members'>,
+	{sets, members, joined}: Pick<Knowledge, 'sets' | 'members' | 'joined'>,
 	own: FilesystemId | undefined,
 ): TwoFilesystems | undefined => {
 	const ours = followedOf(sets, own);
@@ -99,45 +101,10 @@ export const otherFilesystem = (
 	const having = countOf(sets, ours) + (own === undefined ? 0 : 1);
 	return {
 		reason: reasonFor.twoFilesystems(ours, other),
-		oursGoesOn: members !== undefined && having * 2 > members + 1,
+		oursGoesOn: members !== undefined && having * 2 > (joined ?? members + 1),
 	};
-};
-
-/**
- * The set that a node follows instead of its own filesystem, which nobody has used: as on a machine that served alone before it was probed.
- * A used filesystem is followed first. Of unused ones the one with the smallest id stays. So two never give way to each other.
- * @param own of a filesystem that nobody has used
- * @returns undefined when `own` stays, or when several others are used: then the admin has to choose
- */
-export const givesWayTo = (sets: readonly ReportedSet[], own: FilesystemId): ServerSet | undefined => {
-	const idsOf = (some: readonly ReportedSet[]) =>
-		[...new Set(some.map(({set}) => set.filesystemId))].toSorted();
-	const all = idsOf(sets);
-	const used = idsOf(sets.filter(({unused}) => !unused));
-	const chosen = used.length > 0 ? used : all;
-	if (all.includes(own) || used.length > 1 || chosen.length === 0) return undefined;
-	return used.length === 0 && own < chosen[0]! ? undefined : newestOf(sets, chosen[0]);
 };
 
 /** The newest set that this node may follow: none while it is not clear which of two filesystems goes on. */
 export const setToFollow = (knowledge: Knowledge, own: FilesystemId | undefined): ServerSet | undefined =>
 	otherFilesystem(knowledge, own)?.oursGoesOn === false ? undefined : newestOf(knowledge.sets, own);
-
-/**
- * Whether no node that answers takes this one for a member. A node that lists no members at all does not count, unless its glusterd rejects
- * this node's: its hekafsd may just have started, as when all machines are switched on at once.
- * @param members as this node's glusterd has them
- */
-export const isDetached = (
-	self: NodeUuid,
-	members: readonly Member[],
-	answers: ReadonlyMap<NodeUuid, PeerAnswer>,
-): boolean => {
-	const known = [...answers].flatMap(([node, answer]): readonly boolean[] => {
-		if (answer.kind !== 'report') return [];
-		if (members.some(({uuid, rejects}) => uuid === node && rejects)) return [false];
-		const list = answer.report.members;
-		return list.length === 0 ? [] : [list.some(({uuid}) => uuid === self)];
-	});
-	return known.length > 0 && !known.includes(true);
-};

@@ -3,7 +3,7 @@
  * heal/node.ts also closes it, for a change.
  */
 import createDebug from 'debug';
-import {FIRST_EPOCH, type NodeUuid} from '../membership/ids.ts';
+import {type NodeUuid} from '../membership/ids.ts';
 import {lacksBrick} from '../membership/node-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
@@ -13,18 +13,11 @@ import {type Heals, sleep} from './ports.ts';
 import {chooseCorrection, type Correction, correct} from './correct.ts';
 import {decide, type Decision, type Facts} from './decide.ts';
 import {HealCounter, type Mend, NO_HEALS} from './heal-counter.ts';
-import {
-	givesWayTo,
-	isHealthyBy,
-	type Knowledge,
-	newestOf,
-	otherFilesystem,
-	setToFollow,
-} from './knowledge.ts';
+import {isHealthyBy, type Knowledge, newestOf, otherFilesystem, setToFollow} from './knowledge.ts';
 import {type Node} from './node.ts';
 import {isOrphaned} from './change/settle.ts';
 import {Reads, START_GRACE_MS} from './reads.ts';
-import {exportedSet, isBrickAsItOught, ownServer} from './serving.ts';
+import {exportedSet, isBrickAsItOught, ownServer, stopServing} from './serving.ts';
 import {MARKERS_KEPT_MS} from './store.ts';
 
 const debug = createDebug('hekafs:heal');
@@ -46,8 +39,6 @@ export interface LoopOptions {
 	readonly knowledge: () => Knowledge;
 	/** Called after each turn, even if nothing has changed. */
 	readonly afterTurn: (decision: Decision) => void;
-	/** Whether anybody has changed something in the filesystem of this node. */
-	readonly isUsed: () => boolean;
 	/** Called when nothing is left to be healed. */
 	readonly mend?: Mend;
 }
@@ -98,6 +89,11 @@ export class Loop {
 		return this.#heals.heals;
 	}
 
+	/** As in `Knowledge`. */
+	get notJoined(): Reason | undefined {
+		return this.#options.knowledge().notJoined;
+	}
+
 	/** Whether nothing calls for haste: all is well, or this node is idle and waits for its turn or for the servers' count. */
 	get isCalm(): boolean {
 		const {node} = this.#options;
@@ -106,14 +102,6 @@ export class Loop {
 			!node.changing &&
 			(this.#decision.health === 'healthy' || (this.#isLate && this.#decision.gate === 'open'))
 		);
-	}
-
-	/** Whether nobody has used this node's filesystem since it was founded, and no other node has it. */
-	get isUnused(): boolean {
-		const {node, isUsed, knowledge} = this.#options;
-		const {state} = node;
-		const isAlone = knowledge().sets.every(({set}) => set.filesystemId !== state?.filesystemId);
-		return state?.set.epoch === FIRST_EPOCH && !state.founding && isAlone && !node.holdsFiles && !isUsed();
 	}
 
 	/** To be called before the start, when there is a mount already: a local directory, or the mount of another hekafsd. */
@@ -218,7 +206,8 @@ export class Loop {
 
 	/** The correction that this node would make now. */
 	async plannedCorrection(): Promise<Correction> {
-		const {node} = this.#options;
+		const {node, knowledge} = this.#options;
+		if (knowledge().notJoined !== undefined) return {kind: 'none'};
 		const {state} = node;
 		const exported = exportedSet(state, node.self);
 		return chooseCorrection({
@@ -230,8 +219,7 @@ export class Loop {
 			brickOutdated: state?.brick != null && state.brick.directory === node.outdated,
 			selfHealRunning: exported === undefined || (await node.ports.bricks.selfHealing()),
 			orphaned: isOrphaned(node),
-			newestKnown: setToFollow(this.#options.knowledge(), state?.filesystemId),
-			givesWayTo: this.#givesWayTo(),
+			newestKnown: setToFollow(knowledge(), state?.filesystemId),
 			mounted: node.current?.set,
 			// A mount that has just answered is alive.
 			mountAlive: node.look?.kind === 'seen' || ((await node.current?.alive()) ?? false),
@@ -239,15 +227,6 @@ export class Loop {
 			quorumBack: this.#quorumWatch.isBack,
 			decision: this.#decision,
 		});
-	}
-
-	/** Only behind a closed gate, when no write is under way: what was unused stays so. */
-	#givesWayTo(): ServerSet | undefined {
-		const {node, knowledge} = this.#options;
-		const {gate} = node.ports;
-		const {sets} = knowledge();
-		if (gate.state !== 'refusing' || gate.inFlight > 0 || !this.isUnused) return undefined;
-		return givesWayTo(sets, node.state!.filesystemId);
 	}
 
 	#takeTurn(): void {
@@ -281,9 +260,24 @@ export class Loop {
 			if (node.isIdle && !node.switching.isDue) return;
 			node.resume();
 		}
+		await this.#probe();
+		this.#brickWatch.turn(node);
+		this.#quorumWatch.looked(node.look);
+		this.#noticeServers();
+		this.#moveGate();
+		void this.#countHeals();
+		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
+	}
+
+	/** Probes the mount in use, unless the last result is recent enough. */
+	async #probe(): Promise<void> {
+		const {node} = this.#options;
 		const mount = node.current;
+		if (mount?.set !== undefined && this.notJoined !== undefined)
+			// The bricks refuse this node, and each probe would cost them a TLS handshake.
+			node.look = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
 		// The time for which writers wait for a mount that fails begins at most a turn before that is seen.
-		if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
+		else if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
 		else if (mount !== undefined) {
 			this.#lookedAtMs = node.ports.now();
 			const look = await lookThrough(mount, node.askingPaceOf(MARKERS_KEPT_MS));
@@ -295,12 +289,21 @@ export class Loop {
 				node.switching.looked(look);
 			}
 		}
-		this.#brickWatch.turn(node);
-		this.#quorumWatch.looked(node.look);
-		this.#noticeServers();
-		this.#moveGate();
-		void this.#countHeals();
-		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
+	}
+
+	/**
+	 * Waits for a correction, and keeps probing the mount in use meanwhile. The gate's lease would otherwise expire
+	 * during a slow correction, such as the trial mount of a set whose servers do not answer.
+	 */
+	async #whileProbing(correction: Promise<void>): Promise<void> {
+		const {node} = this.#options;
+		const done = correction.then(() => true);
+		while (node.current !== undefined) {
+			if (await Promise.race([done, sleep(node.ports, TURN_MS).then(() => false)])) return;
+			await this.#probe();
+			this.#moveGate();
+		}
+		await done;
 	}
 
 	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
@@ -313,7 +316,11 @@ export class Loop {
 
 	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
 	#moveGate(): void {
-		const {node, afterTurn} = this.#options;
+		const {node, afterTurn, knowledge} = this.#options;
+		// As a failed mount, this sends reads to the mirror at once.
+		const {notJoined} = knowledge();
+		if (notJoined !== undefined) node.problems.set('mount', notJoined);
+		else if (node.problems.get('mount')?.code === 'not-joined') node.problems.delete('mount');
 		this.#reads.choose();
 		this.#decision = decide(this.#facts());
 		const {gate} = node.ports;
@@ -338,7 +345,12 @@ export class Loop {
 	}
 
 	async #correct(): Promise<void> {
-		const {node} = this.#options;
+		const {node, knowledge} = this.#options;
+		if (knowledge().notJoined !== undefined) {
+			// A brick that version 0.2 left running would go on serving without TLS.
+			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
+			return;
+		}
 		const correction = await this.plannedCorrection();
 		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // Its client found the servers again.
 		// During a change this node follows when it is told to, or when nobody reports the change any more. One that has deferred is not
@@ -355,8 +367,8 @@ export class Loop {
 		// Before this node has asked its peers it does nothing: it may have been away, and a newer set may be in use.
 		if (correction.kind === 'none' || correction.kind === 'rebuild-brick' || !node.asked) return;
 		if (held && !(missed && this.#brickMissed)) return;
-		if (held) await correct(node, correction);
-		else await node.exclusive(0, async () => correct(node, correction)).catch(() => undefined);
+		const run = async (): Promise<void> => correct(node, correction);
+		await this.#whileProbing(held ? run() : node.exclusive(0, run).catch(() => undefined));
 		this.#noticeServers();
 		this.#isLate = isFollowing && !node.ports.overlay.hasLocks();
 		if (node.problems.has('mount') || node.problems.has('brick'))
@@ -405,21 +417,13 @@ export class Loop {
 		this.#isLate = false;
 	}
 
-	/**
-	 * Whether this node was detached from the cluster. A node without a filesystem never counts as detached: it may be a new member, which
-	 * the other nodes don't know yet.
-	 */
-	#isDetached(): boolean {
-		const {node, knowledge} = this.#options;
-		return node.state !== undefined && knowledge().detached;
-	}
-
 	#notMounted(): Reason {
 		const {node, knowledge} = this.#options;
-		const {asked, sets, members, hints} = knowledge();
-		const failed = this.#isDetached() ? reasonFor.notAdmitted() : node.problems.get('mount');
+		const {asked, sets, members, hints, nearbyCluster, joined = 0} = knowledge();
+		const failed = node.problems.get('mount');
 		if (failed !== undefined) return failed;
 		if (node.state !== undefined || !asked || sets.length > 0) return reasonFor.starting();
+		if (nearbyCluster !== undefined && joined === 0) return reasonFor.notJoined(nearbyCluster);
 		// A node that can't be asked may well be a config server, so this must not be reported as "no filesystem".
 		return hints[0] ?? (members === 0 ? reasonFor.noMembers() : reasonFor.noFilesystem());
 	}
@@ -427,6 +431,7 @@ export class Loop {
 	#facts(): Facts {
 		const {node, knowledge} = this.#options;
 		const two = otherFilesystem(knowledge(), node.state?.filesystemId);
+		const {notJoined} = knowledge();
 		const notMounted = this.#notMounted();
 		return {
 			look: node.current === undefined ? undefined : node.look,
@@ -435,14 +440,13 @@ export class Loop {
 			ownServer: ownServer(node),
 			switching: node.switching.why,
 			stopping: this.#stopping,
-			blocking: two?.oursGoesOn === false ? [two.reason] : [],
+			blocking: notJoined === undefined ? (two?.oursGoesOn === false ? [two.reason] : []) : [notJoined],
 			problems: [
 				...(two?.oursGoesOn === true ? [two.reason] : []),
 				...(lacksBrick(node.state, node.self) ? [reasonFor.brickLost('this node does not know it')] : []),
 				...node.problems.values(),
 			],
 			hints: knowledge().hints,
-			detached: this.#isDetached(),
 			bricksDown: knowledge().bricksDown,
 			notMounted,
 			mounting: this.#reads.toMount && (node.state !== undefined || notMounted.code === 'starting'),

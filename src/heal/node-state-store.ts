@@ -1,4 +1,4 @@
-/** This node's state over a restart: its state file, its copy of the cluster's secret, and its own UUID if glusterd has none. */
+/** This node's state over a restart: its state file, the rollback stamps of the servers, and its own UUID if glusterd has none. */
 import {randomUUID} from 'node:crypto';
 import {chmodSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
 import path from 'node:path';
@@ -13,7 +13,7 @@ const isErrno = (error: unknown, code: string): boolean =>
 	error instanceof Error && 'code' in error && error.code === code;
 
 /** The part of it that heal/ uses. */
-export type StateStore = Pick<NodeStateStore, 'read' | 'write' | 'remove' | 'readSecret' | 'writeSecret'>;
+export type StateStore = Pick<NodeStateStore, 'read' | 'write' | 'remove'>;
 
 export class NodeStateStore {
 	readonly #directory: string;
@@ -58,14 +58,6 @@ export class NodeStateStore {
 	/** Forgets the state: this node does not belong to a config filesystem after all. */
 	remove(): void {
 		this.#guard(this.#file('state.json'), () => rmSync(this.#file('state.json'), {force: true}));
-	}
-
-	readSecret(): string | undefined {
-		return this.#read('secret')?.toString('latin1').trim();
-	}
-
-	writeSecret(secret: string): void {
-		if (this.readSecret() !== secret) this.#write('secret', `${secret}\n`);
 	}
 
 	/** Undefined when nothing is remembered, or when it can't be read. */

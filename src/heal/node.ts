@@ -40,7 +40,7 @@ export interface Ports extends Clock {
 	readonly isListening?: () => boolean;
 	/** One line to the log. */
 	readonly log: (text: string) => void;
-	/** Called before and after each step of a change, with `before:N`, `before:KIND` or `after:N`; only tests give one. */
+	/** Called before and after each step of a change, with `before:N`, `before:KIND` or `after:N`, and at the steps in src/trust/; only tests give one. */
 	readonly atStep?: ((at: string) => Promise<void>) | undefined;
 }
 
@@ -74,8 +74,6 @@ export class Node {
 	dropped: string | undefined;
 	/** The last correction, if it has failed, with the reason. */
 	failed: string | undefined;
-	/** This node's filesystem holds users' files, though no journal tells of them. */
-	holdsFiles = false;
 	/** Whether the disk of the brick is full: then the brick stays stopped. */
 	diskFull = false;
 	/** The brick directory that was rolled back (membership/brick-clock.ts); it is never served again. */
@@ -87,7 +85,7 @@ export class Node {
 	readonly contradictory = new Set<string>();
 	/** Problems beyond the mount, by source, so that each source replaces its own. */
 	readonly problems = new Map<
-		'brick' | 'copy' | 'discovery' | 'mount' | 'self-heal' | 'split-brain',
+		'brick' | 'copy' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',
 		Reason
 	>();
 	/**

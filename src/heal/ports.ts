@@ -161,19 +161,14 @@ export interface OverlayControl {
 	copies(): CopiesSeen;
 }
 
-/** Requests to other nodes' hekafsd, signed with the cluster's secret. */
+/** Requests to other nodes' hekafsd, over mutual TLS. */
 export interface PeerPort {
 	/** Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
-	post(peer: NodeUuid, request: PeerRequest, secret: string): Promise<PeerResult>;
+	post(peer: NodeUuid, request: PeerRequest): Promise<PeerResult>;
 	/** Asks a server of the old set about a change. Rejects as `post` does. */
-	ask(
-		peer: NodeUuid,
-		change: SetChange,
-		question: Exclude<Question, BlameQuestion>,
-		secret: string,
-	): Promise<Answer>;
+	ask(peer: NodeUuid, change: SetChange, question: Exclude<Question, BlameQuestion>): Promise<Answer>;
 	/** Asks a server for how many entries its brick blames one of these servers. Rejects as `post` does. */
-	blames(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[], secret: string): Promise<number>;
+	blames(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[]): Promise<number>;
 }
 
 export interface PeerRequest {

@@ -92,6 +92,13 @@ export const noBrick = (): HekafsError =>
 		remedy: 'Try again.',
 	});
 
+/** Stops the brick and the self-heal daemon, if they run. @throws HekafsError HEKAFS_TIMEOUT */
+export const stopServing = async (node: Node): Promise<void> =>
+	node.withBrick(async () => {
+		await node.ports.bricks.stopSelfHeal();
+		await node.ports.bricks.stop();
+	});
+
 /** Starts the brick and the self-heal daemon of the set. */
 export const startServing = async (node: Node, set: ServerSet): Promise<void> => {
 	if (await startBrick(node, set)) await startSelfHeal(node, set);

@@ -1,4 +1,4 @@
-/** The backing filesystem for heal/: a directory whose operations all have deadlines, and its markers, record, change intent and secret. */
+/** The backing filesystem for heal/: a directory whose operations all have deadlines, and its markers, record and change intent. */
 import {type Backing, type Directory, directoryOf, requireMissing} from '../backing/backing.ts';
 import {type ChangeIntent, formatChange, parseChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -36,7 +36,6 @@ export const MACHINERY = {
 	directory: '.hekafs',
 	markers: '.hekafs/markers',
 	record: '.hekafs/set',
-	secret: '.hekafs/secret',
 	lock: '.hekafs/lock',
 	change: '.hekafs/change',
 	/** Exists while nodes follow a change of the set and take their locks over: see src/overlay/locks/new-locks.ts. */
@@ -147,10 +146,4 @@ export const writeChange = async (store: Store, change: ChangeIntent): Promise<v
 
 export const removeChange = async (store: Store): Promise<void> => {
 	await store.remove(MACHINERY.change);
-};
-
-/** 64 hex digits; undefined when the filesystem has none (yet) or the file holds something else. */
-export const readSecret = async (store: Store): Promise<string | undefined> => {
-	const text = (await store.readAgain(MACHINERY.secret, 256))?.toString('latin1').trim();
-	return text !== undefined && /^[0-9a-f]{64}$/.test(text) ? text : undefined;
 };

@@ -11,7 +11,7 @@ import {type Loop} from '../heal/loop.ts';
 import {type Node} from '../heal/node.ts';
 import {startServing} from '../heal/serving.ts';
 import {type KeptVersion} from '../journal/history.ts';
-import {lineAsJson, type LogLine, type LogQuery, pathText} from '../journal/log.ts';
+import {isChosen, lineAsJson, type LogLine, type LogQuery, mergeLines, pathText} from '../journal/log.ts';
 import {Departures, nameOf} from '../journal/names.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
@@ -34,7 +34,15 @@ import {
 	type VersionRequest,
 } from './control.ts';
 
+/** The audit log's lines about members, which come from the keyring. */
+export interface MemberLog {
+	lines(): readonly LogLine[];
+	/** Calls `onLine` for each new line. @returns A function that unsubscribes. */
+	follow(onLine: (line: LogLine) => void): () => void;
+}
+
 interface LogSource {
+	readonly memberLog: MemberLog;
 	readonly journal: Journal;
 	readonly mountpoint: string;
 }
@@ -44,7 +52,7 @@ interface LogSource {
  * program has gone, and rejects then.
  */
 const tellLog = async (
-	{journal, mountpoint}: LogSource,
+	{journal, memberLog, mountpoint}: LogSource,
 	request: LogRequest,
 	{line, signal}: ControlContext,
 ): Promise<void> => {
@@ -63,13 +71,17 @@ const tellLog = async (
 		each.kind === 'record' ? `${each.node} ${each.record.counter}` : '';
 	const early: LogLine[] = [];
 	let onLine = (each: LogLine): void => void early.push(each);
-	const end = follow ? journal.follow(query, each => onLine(each)) : () => undefined;
+	const onMemberLine = (each: LogLine): void => {
+		if (isChosen(each, query)) onLine(each);
+	};
+	const memberLines = memberLog.lines().filter(each => isChosen(each, query));
+	const ends = follow ? [journal.follow(query, each => onLine(each)), memberLog.follow(onMemberLine)] : [];
 	try {
-		const found = await journal.log(query);
+		const found = mergeLines([await journal.log(query), memberLines]);
 		for (const each of lines === undefined ? found : found.slice(Math.max(0, found.length - lines)))
 			tell(each);
 		if (!follow) return;
-		for (const each of found) told.add(keyOf(each));
+		for (const each of found) if (each.kind === 'record') told.add(keyOf(each));
 		onLine = each => {
 			if (!told.delete(keyOf(each))) tell(each);
 		};
@@ -81,7 +93,7 @@ const tellLog = async (
 			remedy: 'What is changed from now on is told when you run the same again.',
 		});
 	} finally {
-		end();
+		for (const end of ends) end();
 	}
 };
 
@@ -221,6 +233,7 @@ export interface ControlOptions {
 	/** The client volfile of a set, as this node uses it. */
 	readonly volfile: (set: ServerSet) => string;
 	readonly journal: Journal;
+	readonly memberLog: MemberLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
 	readonly renewal: Renewing;
@@ -258,7 +271,10 @@ export class DaemonControl implements ControlOperations {
 
 	async serve({found, rebuild, wait}: ServeRequest, asker: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('serve');
-		const {changes} = this.#o;
+		const {changes, loop} = this.#o;
+		const {notJoined} = loop;
+		if (notJoined !== undefined)
+			throw new HekafsError('HEKAFS_NOT_JOINED', notJoined.text, {remedy: notJoined.remedy});
 		const text = await (rebuild ? changes.rebuild({...asker, wait}) : changes.serve({...asker, found, wait}));
 		const isAlone = (this.#o.node.state?.set.servers.length ?? 1) === 1;
 		return {text: wait || isAlone ? text : `${text}\n${HOW_TO_WATCH}`};
@@ -320,7 +336,7 @@ export class DaemonControl implements ControlOperations {
 			throw new HekafsError('HEKAFS_REFUSED', 'only config servers choose between versions', {
 				remedy: 'Run it on one of them; they are listed by: hfs_config status',
 			});
-		if (set !== undefined) await startServing(node, set);
+		if (set !== undefined && loop.notJoined === undefined) await startServing(node, set);
 		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.now(keep);
 		loop.recount();
 		return this.#result(await loop.untilCounted());

@@ -164,6 +164,32 @@ export interface ControlOperations {
 	volfile(context: {readonly signal: AbortSignal}): Promise<string>;
 }
 
+/** One node in `hfs_config members`. */
+export interface MemberRow {
+	readonly uuid: NodeUuid;
+	readonly name: string;
+	/** Whether this is the node that answers. */
+	readonly local: boolean;
+	/** Null for a peer of glusterd that is not a member. */
+	readonly role: 'server' | 'client' | null;
+	readonly state: 'up' | 'down' | 'not-joined' | 'removed';
+	/** SHA-256 of each valid certificate, in hex: one, or two during a rotation. */
+	readonly fingerprints: readonly string[];
+}
+
+/** The operations on the cluster's keyring; src/trust/ documents their errors. */
+export interface MemberOperations {
+	/** Sends one line, `{"token": …, "expiresAt": ISO 8601}`. */
+	token(request: {readonly ttlMs: number}, context: ControlContext): Promise<ControlResult>;
+	join(request: {readonly token: string}, context: ControlContext): Promise<ControlResult>;
+	remove(request: {readonly node: NodeUuid}, context: ControlContext): Promise<ControlResult>;
+	rotateKey(context: ControlContext): Promise<ControlResult>;
+	members(): Promise<readonly MemberRow[]>;
+}
+
+/** 30 days. */
+export const MAX_TOKEN_TTL_MS = 30 * 86_400_000;
+
 /** One line of the answer to a long operation. An empty line only shows that the daemon is alive. */
 export type ControlMessage =
 	| {readonly type: 'progress'; readonly text: string; readonly done?: number; readonly total?: number}
@@ -234,6 +260,22 @@ const required = (fields: Fields, name: string): string => {
 	const value = word(fields, name);
 	if (value === undefined || value === '') throw usage(`${name} is missing`);
 	return value;
+};
+
+export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
+	const ttlMs = count(fieldsOf(body), 'ttlMs') ?? 0;
+	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw usage('ttlMs is out of range');
+	return {ttlMs};
+};
+
+export const parseTokenArgument = (body: unknown): {readonly token: string} => ({
+	token: required(fieldsOf(body), 'token'),
+});
+
+export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => {
+	const node = nodeOf(fieldsOf(body), 'node');
+	if (node === undefined) throw usage('node is missing');
+	return {node};
 };
 
 export const parseHistoryRequest = (body: unknown): HistoryRequest => ({

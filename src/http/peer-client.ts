@@ -1,22 +1,16 @@
-/** Sends signed requests to other nodes' hekafsd: finds where a node answers and posts there. */
-import {randomBytes} from 'node:crypto';
+/** Sends requests to other nodes' hekafsd over mutual TLS. Nothing is sent until the server has presented the expected key. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type BlameQuestion, type PeerPort, type PeerRequest, type Question} from '../heal/ports.ts';
-import {type HttpResponse, exchange, TooLargeError} from '../http-exchange.ts';
+import {type HttpResponse, TooLargeError} from '../http-exchange.ts';
+import {type Credentials} from '../keys/key-store.ts';
+import {syncKeyring, type SyncReply} from '../keys/keyring-sync.ts';
+import {connectTls, type TlsConnection} from '../keys/tls-client.ts';
+import {hostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
+import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {errorFromBody} from './answers.ts';
 import {parseAnswer, parseBlames, PEER_PATHS, type PeerReply} from './peer-requests.ts';
-import {HEADERS, signRequest, verifyResponse} from './sign.ts';
-
-export interface PostOptions {
-	/** 64 hexadecimal digits. */
-	readonly secret: string;
-	/** The node that is meant; another one refuses the request. */
-	readonly to: NodeUuid;
-	readonly timeoutMs: number;
-	readonly signal?: AbortSignal;
-}
 
 /** Longer than a brick's stop and start, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
@@ -38,40 +32,128 @@ const PATHS = {
 	locks: PEER_PATHS.locks,
 } as const satisfies Record<PeerRequest['kind'], string>;
 
+export interface PeerClientOptions {
+	readonly credentials: Credentials;
+	/** Where a node may be reached, best first. */
+	readonly addressesOf: (peer: NodeUuid) => readonly string[];
+	/** The port of hekafsd on all nodes. */
+	readonly port: number;
+}
+
+/** Returns the error for a server that presents an unacceptable key, or undefined to accept it. */
+export type KeyCheck = (fingerprint: Fingerprint, where: string) => HekafsError | undefined;
+
 /**
- * @param addressesOf where a node may be reached, best first
- * @param port of hekafsd on all nodes
+ * Each method tries the node's addresses in order; `timeoutMs` applies to each of them.
+ * @throws HekafsError HEKAFS_PEER_UNREACHABLE (no connection, no answer in time, or another machine at the address), HEKAFS_PEER_INVALID
+ *   (a malformed answer), or the peer's own error with its code.
  */
-export const peerPort = (
-	addressesOf: (peer: NodeUuid) => readonly string[],
-	port: number,
-	self: NodeUuid,
-): PeerPort => {
-	const told = {reason: `node ${self} changes the server set`, from: self};
-	const send = async (
+export class PeerClient {
+	readonly #o: PeerClientOptions;
+
+	constructor(options: PeerClientOptions) {
+		this.#o = options;
+	}
+
+	/** POSTs `body` as JSON to a member. @param path One of PEER_PATHS. @returns The JSON object of the answer. */
+	async send(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
+		return this.sendPinned(peer, this.#listedFor(peer), path, body, timeoutMs);
+	}
+
+	/** As `send`, but `check` decides on the server's key instead of the keyring. */
+	async sendPinned(
 		peer: NodeUuid,
+		check: KeyCheck,
 		path: string,
 		body: object,
-		secret: string,
 		timeoutMs: number,
-	): Promise<PeerReply> =>
-		untilListening(async () => postToAny(addressesOf(peer), port, path, body, {secret, to: peer, timeoutMs}));
+	): Promise<PeerReply> {
+		const post = async (connection: TlsConnection, where: string): Promise<PeerReply> =>
+			parseReply(await connection.post(path, body, MAX_KEYRING_BYTES), where);
+		return untilListening(async () => this.#withConnection(peer, check, timeoutMs, post));
+	}
+
+	/** Exchanges all keyring records with a member. */
+	async syncKeyring(peer: NodeUuid, timeoutMs: number): Promise<SyncReply> {
+		return this.#withConnection(peer, this.#listedFor(peer), timeoutMs, async connection =>
+			syncKeyring(connection, this.#o.credentials, 'all'),
+		);
+	}
+
+	/** @returns The key that is presented at a node's address, whether or not it is listed. */
+	async fingerprintAt(peer: NodeUuid, timeoutMs: number): Promise<Fingerprint> {
+		return this.#withConnection(
+			peer,
+			() => undefined,
+			timeoutMs,
+			async ({fingerprint}) => Promise.resolve(fingerprint),
+		);
+	}
+
+	#listedFor(peer: NodeUuid): KeyCheck {
+		return (fingerprint, where) =>
+			this.#o.credentials.keyring.ownerOf(fingerprint) === peer
+				? undefined
+				: new HekafsError('HEKAFS_PEER_UNREACHABLE', `${where} does not hold a valid key of node ${peer}`, {
+						remedy:
+							'Check that the name resolves to the right machine, and that the node has joined: hfs_config members',
+					});
+	}
+
+	async #withConnection<T>(
+		peer: NodeUuid,
+		check: KeyCheck,
+		timeoutMs: number,
+		use: (connection: TlsConnection, where: string) => Promise<T>,
+	): Promise<T> {
+		const {credentials, addressesOf, port} = this.#o;
+		let last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
+			remedy: 'See with: gluster pool list',
+		});
+		for (const address of addressesOf(peer)) {
+			const where = hostPort(address, port);
+			const late = AbortSignal.timeout(Math.max(1, Math.ceil(timeoutMs)));
+			try {
+				using connection = await connectTls({address, port}, credentials.key, late);
+				const refusal = check(connection.fingerprint, where);
+				if (refusal === undefined) return await use(connection, where);
+				last = refusal;
+			} catch (error) {
+				if (error instanceof HekafsError) throw error;
+				if (error instanceof TooLargeError)
+					throw new HekafsError('HEKAFS_PEER_INVALID', `${where} answered too much`, {cause: error});
+				const problem = late.aborted
+					? `did not answer within ${Math.round(timeoutMs)} ms`
+					: 'can not be reached';
+				last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `${where} ${problem}`, {
+					...(late.aborted ? {} : {cause: error}),
+					remedy: `Check that hekafsd 0.3 or later runs there and that port ${port}/tcp is open between the nodes.`,
+				});
+			}
+		}
+		throw last;
+	}
+}
+
+/** The requests of a change of the server set. @param self the node that sends them */
+export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): PeerPort => {
+	const reason = `node ${self} changes the server set`;
 	return {
-		post: async (peer, {kind, ...request}, secret) => {
+		post: async (peer, {kind, ...request}) => {
 			const locksMs = request.forAll === true ? FOR_ALL_TIMEOUT_MS : VOTE_TIMEOUT_MS;
 			const timeoutMs = kind === 'locks' ? locksMs : REQUEST_TIMEOUT_MS;
-			const reply = await send(peer, PATHS[kind], {...request, ...told}, secret, timeoutMs);
+			const reply = await client.send(peer, PATHS[kind], {...request, reason}, timeoutMs);
 			return reply['defers'] === true ? {defers: true} : {};
 		},
-		ask: async (peer, change, question, secret) => {
-			const body = {change, question, ...told};
+		ask: async (peer, change, question) => {
 			const timeoutMs = isVote(question.kind) ? VOTE_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
-			return parseAnswer(await send(peer, PEER_PATHS.change, body, secret, timeoutMs));
+			return parseAnswer(await client.send(peer, PEER_PATHS.change, {change, question, reason}, timeoutMs));
 		},
-		blames: async (peer, change, among, secret) => {
+		blames: async (peer, change, among) => {
 			const question: BlameQuestion = {kind: 'blames', among};
-			const body = {change, question, ...told};
-			return parseBlames(await send(peer, PEER_PATHS.change, body, secret, VOTE_TIMEOUT_MS));
+			return parseBlames(
+				await client.send(peer, PEER_PATHS.change, {change, question, reason}, VOTE_TIMEOUT_MS),
+			);
 		},
 	};
 };
@@ -87,84 +169,6 @@ const untilListening = async (post: () => Promise<PeerReply>): Promise<PeerReply
 			await delay(AGAIN_MS);
 		}
 	}
-};
-
-/** `postSigned` to the first of a node's addresses that answers. */
-const postToAny = async (
-	addresses: readonly string[],
-	port: number,
-	path: string,
-	body: object,
-	options: PostOptions,
-): Promise<PeerReply> => {
-	let last: unknown = new HekafsError(
-		'HEKAFS_PEER_UNREACHABLE',
-		`no address of node ${options.to} is known`,
-		{
-			remedy: 'See with: gluster pool list',
-		},
-	);
-	for (const address of addresses) {
-		try {
-			return await postSigned(address, port, path, body, options);
-		} catch (error) {
-			last = error;
-			// Another address helps only if there was no answer at all.
-			if (!(error instanceof HekafsError) || error.code !== 'HEKAFS_PEER_UNREACHABLE') throw error;
-		}
-	}
-	throw last;
-};
-
-const MAX_REPLY_BYTES = 64 * 1024;
-
-/**
- * POSTs `body` as JSON to a node and returns the object it answers with.
- * @param path one of PEER_PATHS
- * @throws HekafsError HEKAFS_PEER_UNREACHABLE (no connection, no answer in time), HEKAFS_PEER_INVALID (something else
- * answered), or the peer's own error with its code; the signal's reason when that fires first
- */
-export const postSigned = async (
-	address: string,
-	port: number,
-	path: string,
-	body: unknown,
-	{secret, to, timeoutMs, signal}: PostOptions,
-): Promise<PeerReply> => {
-	const peer = `node ${to} at ${address.includes(':') ? `[${address}]` : address}:${port}`;
-	const bytes = Buffer.from(JSON.stringify(body));
-	const nonce = randomBytes(16).toString('hex');
-	const late = AbortSignal.timeout(timeoutMs);
-	let answer: HttpResponse;
-	try {
-		answer = await exchange({
-			target: {
-				host: address,
-				port,
-				path,
-				method: 'POST',
-				headers: signRequest(secret, {method: 'POST', path, to, body: bytes}, Date.now(), nonce),
-			},
-			body: bytes,
-			maxBytes: MAX_REPLY_BYTES,
-			signal: signal === undefined ? late : AbortSignal.any([signal, late]),
-		});
-	} catch (error) {
-		signal?.throwIfAborted();
-		if (error instanceof TooLargeError)
-			throw new HekafsError('HEKAFS_PEER_INVALID', `${peer} answered too much`, {cause: error});
-		const problem = late.aborted ? `did not answer within ${timeoutMs} ms` : 'can not be reached';
-		throw new HekafsError('HEKAFS_PEER_UNREACHABLE', `${peer} ${problem}`, {
-			...(late.aborted ? {} : {cause: error}),
-			remedy: `Check that hekafsd runs there and that port ${port}/tcp is open between the nodes.`,
-		});
-	}
-	const reply = parseReply(answer, peer);
-	if (!verifyResponse(secret, nonce, answer.status, answer.body, answer.headers[HEADERS.signature]))
-		throw new HekafsError('HEKAFS_PEER_INVALID', `${peer} did not sign its answer correctly`, {
-			remedy: 'Another program may listen on that port, or the nodes do not share one config filesystem.',
-		});
-	return reply;
 };
 
 const parseReply = (answer: HttpResponse, peer: string): PeerReply => {

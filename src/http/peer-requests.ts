@@ -1,12 +1,27 @@
-/** The signed requests between nodes: their kinds, their bodies, and the interface that carries them out. */
+/** The requests between nodes: their kinds, their bodies, and the interface that carries them out. */
 import * as z from 'zod';
 import {HekafsError} from '../errors.ts';
 import {type ChangeRequest, type Question} from '../heal/ports.ts';
 import {setChangeSchema} from '../membership/change.ts';
 import {cleanText, decodeJson} from '../membership/decode.ts';
+import {PEER_STATUS_PATH} from '../discovery/peer-http.ts';
+import {KEYRING_PATH, type SyncReply, syncRequestSchema} from '../keys/keyring-sync.ts';
+import {
+	type Fingerprint,
+	type KeyRecord,
+	keyRecordsSchema,
+	MAX_KEYRING_BYTES,
+} from '../membership/keyring.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type ReachAnswer, type ReachRequest, reachRequestSchema} from '../membership/reach.ts';
-import {counterSchema, MAX_SERVERS, nodeUuidSchema, serverSetSchema} from '../membership/schema.ts';
+import {
+	addressSchema,
+	counterSchema,
+	MAX_SERVERS,
+	nodeUuidSchema,
+	portSchema,
+	serverSetSchema,
+} from '../membership/schema.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type Answer} from '../membership/vote.ts';
 
@@ -15,7 +30,7 @@ export interface PeerRequestBody {
 	readonly set: ServerSet;
 	/** The reason, in one line for logs and for `reason`. */
 	readonly reason: string;
-	/** The node that asks; undefined when an older version runs there. */
+	/** The node that asks, as its key identifies it. */
 	readonly from?: NodeUuid | undefined;
 	/** With `locks`: the answer is to hold for all nodes. */
 	readonly forAll?: boolean | undefined;
@@ -50,6 +65,30 @@ export interface PeerRequests {
 	reach(request: ReachRequest, context: {readonly signal: AbortSignal}): Promise<ReachAnswer>;
 }
 
+export interface JoinRequest {
+	readonly token: string;
+	readonly node: NodeUuid;
+	/** Its host name. */
+	readonly name: string;
+}
+
+export interface JoinReply {
+	/** The issuer's keyring, with the new key. */
+	readonly records: readonly KeyRecord[];
+}
+
+/** The requests about keys. The first two are open to clients whose key is not listed. */
+export interface TrustRequests {
+	/** Merges signed records, and returns those that the client's key may read. */
+	keyring(records: readonly KeyRecord[], client: Fingerprint): SyncReply;
+	/** @param certificate The client's, DER in base64. */
+	admit(request: JoinRequest, certificate: string): Promise<JoinReply>;
+	/** The peers that this node's glusterd lists now. */
+	pool(): Promise<readonly NodeUuid[]>;
+	/** The TCP connections that root on this node has to a port on other nodes. */
+	connections(port: number): readonly string[];
+}
+
 /** Bodies of other nodes: a server set of 16 servers has some kilobytes. */
 export const PEER_MAX_BODY_BYTES = 64 * 1024;
 
@@ -61,7 +100,12 @@ export const PEER_PATHS = {
 	adopt: '/v1/peer/adopt',
 	locks: '/v1/peer/locks',
 	reach: '/v1/peer/reach',
-} as const satisfies Record<keyof PeerRequests, string>;
+	status: PEER_STATUS_PATH,
+	keyring: KEYRING_PATH,
+	join: '/v1/peer/join',
+	pool: '/v1/peer/pool',
+	connections: '/v1/peer/connections',
+} as const;
 
 const MAX_REASON_CHARS = 500;
 
@@ -70,7 +114,6 @@ const reasonSchema = z.string().transform(text => cleanText(text, MAX_REASON_CHA
 const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 	set: serverSetSchema,
 	reason: reasonSchema,
-	from: nodeUuidSchema.optional(),
 	forAll: z.boolean().optional(),
 	turnMs: counterSchema.optional(),
 });
@@ -87,7 +130,6 @@ const changeSchema: z.ZodType<ChangeRequest> = z.object({
 	change: setChangeSchema,
 	question: questionSchema,
 	reason: reasonSchema,
-	from: nodeUuidSchema.optional(),
 });
 
 const answerSchema: z.ZodType<Answer> = z.discriminatedUnion('kind', [
@@ -102,8 +144,8 @@ const answerSchema: z.ZodType<Answer> = z.discriminatedUnion('kind', [
 	z.object({kind: z.literal('moved'), set: serverSetSchema}),
 ]);
 
-const parse = <T>(body: Uint8Array, schema: z.ZodType<T>): T => {
-	const decoded = decodeJson(body, schema, PEER_MAX_BODY_BYTES);
+const parse = <T>(body: Uint8Array, schema: z.ZodType<T>, maxBytes = PEER_MAX_BODY_BYTES): T => {
+	const decoded = decodeJson(body, schema, maxBytes);
 	if (decoded.ok) return decoded.value;
 	throw new HekafsError('HEKAFS_PEER_INVALID', `the request's body is not valid: ${decoded.problem}`, {
 		remedy: 'Run the same version of HekaFS on all nodes.',
@@ -117,14 +159,28 @@ export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parse(bod
 export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parse(body, changeSchema);
 
 /** Parses a question about ports. Throws as above. */
-export const parseReachRequest = (body: Uint8Array): ReachRequest => parse(body, reachRequestSchema);
+export const parseReachRequest = (body: Uint8Array): Omit<ReachRequest, 'from'> =>
+	parse(body, reachRequestSchema);
+
+/** Parses a keyring request. Throws as above. */
+export const parseKeyringRequest = (body: Uint8Array): readonly KeyRecord[] =>
+	parse(body, syncRequestSchema, MAX_KEYRING_BYTES).records;
+
+const joinSchema = z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema});
+
+/** Parses a request to join. Throws as above. */
+export const parseJoinRequest = (body: Uint8Array): JoinRequest => parse(body, joinSchema);
+
+/** Parses a request for connections. @returns The port. Throws as above. */
+export const parseConnectionsRequest = (body: Uint8Array): number =>
+	parse(body, z.object({port: portSchema})).port;
 
 const blamesSchema: z.ZodType<Blames> = z.object({kind: z.literal('blames'), entries: counterSchema});
 
 const read = <T>(reply: PeerReply, schema: z.ZodType<T>): T => {
 	const result = schema.safeParse(reply);
 	if (result.success) return result.data;
-	throw new HekafsError('HEKAFS_PEER_INVALID', 'the answer to a question about a change is not valid', {
+	throw new HekafsError('HEKAFS_PEER_INVALID', "the other node's answer is not valid", {
 		remedy: 'Run the same version of HekaFS on all nodes.',
 	});
 };
@@ -134,3 +190,7 @@ export const parseAnswer = (reply: PeerReply): Answer => read(reply, answerSchem
 
 /** Reads how many entries a server blames others for. Throws as above. */
 export const parseBlames = (reply: PeerReply): number => read(reply, blamesSchema).entries;
+
+/** Reads the answer to a request to join. Throws as above. */
+export const parseJoinReply = (reply: PeerReply): JoinReply =>
+	read(reply, z.object({records: keyRecordsSchema}));

@@ -19,6 +19,8 @@ interface ReportSource {
 	readonly loop: Loop;
 	readonly backend: 'gluster' | 'local';
 	readonly mountpoint: string;
+	/** `Keyring.digest`. */
+	readonly keyring?: () => string;
 	readonly members: () => readonly Member[];
 	readonly copy: () => StatusReport['copy'];
 	readonly plugins: () => StatusReport['plugins'];
@@ -33,6 +35,7 @@ export const makeReport = ({
 	loop,
 	backend,
 	mountpoint,
+	keyring,
 	members,
 	copy,
 	plugins,
@@ -50,7 +53,7 @@ export const makeReport = ({
 				? node.look.reachable
 				: undefined;
 	return {
-		format: 1,
+		format: 2,
 		version: VERSION,
 		node: {uuid: node.self, hostname: os.hostname()},
 		time: new Date().toISOString(),
@@ -58,7 +61,7 @@ export const makeReport = ({
 		filesystemId: node.state?.filesystemId ?? null,
 		set,
 		closed: node.state?.closed ?? 0,
-		unused: loop.isUnused || undefined,
+		keyring: keyring?.(),
 		acting: node.acting,
 		serving: set !== null && hasServer(set, node.self),
 		brick:

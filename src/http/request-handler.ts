@@ -1,16 +1,18 @@
-/** Answers one HTTP request by the route table: finds the route, checks door, method, size and signature, runs it. */
+/** Answers one HTTP request by the route table: finds the route, checks door, method, size and client certificate, runs it. */
 import {type IncomingMessage, type ServerResponse} from 'node:http';
+import {TLSSocket} from 'node:tls';
 import createDebug from 'debug';
 import {abortWith} from '../abort-with.ts';
 import {HekafsError} from '../errors.ts';
 import {PAGE_HEADERS} from './page/document.ts';
 import {type Watchers} from './page/events.ts';
-import {type NodeUuid} from '../membership/ids.ts';
-import {errorBody, HttpError, send, sendError, toJsonText} from './answers.ts';
+import {type Credentials} from '../keys/key-store.ts';
+import {peerCertificateOf} from '../keys/tls-client.ts';
+import {fingerprintOf} from '../membership/keyring.ts';
+import {errorBody, HttpError, send, sendError} from './answers.ts';
 import {type ControlMessage} from './control.ts';
 import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
 import {type Door, methodsOf, type Route, TEXT_TYPE} from './routes.ts';
-import {HEADERS, isSecret, readSignatureHeaders, type SignatureVerifier, signResponse} from './sign.ts';
 
 const tooLarge = (maxBytes: number): HttpError =>
 	new HttpError(413, `the request's body is larger than ${maxBytes} bytes`, 'Send less.', {
@@ -62,15 +64,12 @@ const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const STUCK_BEATS = 300;
 /** A peer's request is abandoned after this time. */
 const PEER_DEADLINE_MS = 60_000;
-/** The secret lies in the backing filesystem, which may hang. */
-const SECRET_DEADLINE_MS = 2000;
 
 export interface HandlerOptions {
 	readonly routes: readonly Route[];
-	readonly verifier: SignatureVerifier;
-	readonly self: () => NodeUuid;
-	/** The shared secret, 64 hexadecimal digits; undefined while it isn't known. */
-	readonly secret: () => Promise<string | undefined>;
+	readonly credentials: Credentials;
+	/** Called for each request whose client has proved to be a member. */
+	readonly onMember: (request: IncomingMessage) => void;
 	readonly watchers: Watchers;
 	/** Aborted when the server closes. */
 	readonly closing: AbortSignal;
@@ -84,8 +83,11 @@ interface Exchange {
 	readonly signal: AbortSignal;
 }
 
-const unauthenticated = (problem: string, remedy: string): HekafsError =>
-	new HekafsError('HEKAFS_UNAUTHENTICATED', problem, {remedy});
+const unauthenticated = (problem: string): HekafsError =>
+	new HekafsError('HEKAFS_UNAUTHENTICATED', problem, {
+		remedy:
+			'Run `hfs_config token` on a member, then `hfs_config join TOKEN` on the node that sent the request.',
+	});
 
 const withDeadline = async <T>(work: Promise<T>, timeoutMs: number, late: () => HekafsError): Promise<T> => {
 	let timer: NodeJS.Timeout | undefined;
@@ -111,37 +113,31 @@ const findRoute = (routes: readonly Route[], door: Door, method: string, path: s
 	return route;
 };
 
+/** The key is checked against the keyring for every request, so a revocation also applies to connections that are already open. */
 const answerPeer = async (
-	route: RouteOf<'peer'>,
+	route: RouteOf<'peer' | 'enrollment'>,
 	{request, response, signal}: Exchange,
-	options: HandlerOptions,
+	{credentials, onMember}: HandlerOptions,
 ): Promise<void> => {
-	const given = readSignatureHeaders(request.headers);
-	const remedy = 'Only nodes that share the secret of the config filesystem may ask this.';
-	if (given.kind === 'rejected') throw unauthenticated(given.problem, remedy);
-	const body = await readBody(request, PEER_MAX_BODY_BYTES);
-	const secret = await withDeadline(
-		options.secret(),
-		SECRET_DEADLINE_MS,
-		() => new HekafsError('HEKAFS_BUSY', 'the shared secret could not be read in time'),
-	);
-	if (secret === undefined || !isSecret(secret))
-		throw new HekafsError('HEKAFS_NOT_JOINED', 'this node does not know the shared secret yet', {
-			remedy: 'Wait until it has mounted the config filesystem; see `hfs_config status` there.',
-		});
-	const content = {method: 'POST', path: route.path, to: options.self(), body};
-	const verified = options.verifier.verify(secret, content, request.headers);
-	if (verified.kind === 'rejected') throw unauthenticated(verified.problem, remedy);
-	const late = AbortSignal.timeout(PEER_DEADLINE_MS);
+	const certificate = peerCertificateOf(request.socket as TLSSocket);
+	if (certificate === undefined) throw unauthenticated('the client presented no certificate');
+	const from = credentials.keyring.ownerOf(fingerprintOf(certificate));
+	if (from !== undefined) onMember(request);
+	const handle = async (): Promise<object> => {
+		if (route.kind === 'enrollment') {
+			const maxBytes = from === undefined ? undefined : route.maxBodyBytes;
+			return route.handle(await readBody(request, maxBytes ?? PEER_MAX_BODY_BYTES), certificate);
+		}
+		if (from === undefined) throw unauthenticated("the client's key is not in the keyring, or was revoked");
+		const body = await readBody(request, PEER_MAX_BODY_BYTES);
+		return route.handle(body, {from, signal: signal});
+	};
 	const reply = await withDeadline(
-		route.handle(body, {signal: AbortSignal.any([signal, late])}),
+		handle(),
 		PEER_DEADLINE_MS,
 		() => new HekafsError('HEKAFS_TIMEOUT', `${route.path} took longer than ${PEER_DEADLINE_MS / 1000} s`),
 	);
-	const text = toJsonText(reply);
-	send(response, 200, 'application/json; charset=utf-8', text, {
-		[HEADERS.signature]: signResponse(secret, given.nonce, 200, Buffer.from(text)),
-	});
+	send(response, 200, 'application/json; charset=utf-8', JSON.stringify(reply));
 };
 
 const answerOperation = async (
@@ -191,11 +187,11 @@ const answerOperation = async (
 
 const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): Promise<void> => {
 	const {request, response, signal} = exchange;
-	const [path = '', query] = (request.url ?? '').split('?', 2);
+	const [path = ''] = (request.url ?? '').split('?', 1);
 	const route = findRoute(options.routes, door, request.method ?? '', path);
 	switch (route.kind) {
 		case 'text':
-			send(response, 200, route.contentType, route.text(door, new URLSearchParams(query)));
+			send(response, 200, route.contentType, route.text(door));
 			break;
 		case 'page':
 			if (request.headers.accept?.includes('text/html') === true)
@@ -209,6 +205,7 @@ const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): 
 			send(response, 200, route.contentType, await route.query({signal}));
 			break;
 		case 'peer':
+		case 'enrollment':
 			await answerPeer(route, exchange, options);
 			break;
 		case 'operation':
@@ -221,8 +218,9 @@ const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): 
 
 /** A listener for node:http's `request` event. It never throws and always answers or closes the connection. */
 export const requestHandler =
-	(door: Door, options: HandlerOptions) =>
+	(listener: 'tcp' | 'socket', options: HandlerOptions) =>
 	(request: IncomingMessage, response: ServerResponse): void => {
+		const door = request.socket instanceof TLSSocket ? 'tls' : listener;
 		const gone = new AbortController();
 		const {signal} = gone;
 		const unlink = abortWith(options.closing, gone);

@@ -1,35 +1,44 @@
 /** The table of the paths that hekafsd answers, and from where they can be used. */
+import {type NodeUuid} from '../membership/ids.ts';
+import {fingerprintOf, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
 import {
 	type ControlOperations,
 	type ControlContext,
 	type ControlResult,
 	INIT_MAX_BODY_BYTES,
+	type MemberOperations,
 	parseGoneRequest,
 	parseHealRequest,
 	parseHistoryRequest,
 	parseInitRequest,
 	parseLogRequest,
 	parseQuarantineRequest,
+	parseRemoveRequest,
 	parseRetireRequest,
 	parseServeRequest,
+	parseTokenArgument,
+	parseTokenRequest,
 	parseVersionRequest,
 } from './control.ts';
 import {
 	parseChangeRequest,
+	parseConnectionsRequest,
+	parseJoinRequest,
+	parseKeyringRequest,
 	parsePeerRequest,
 	parseReachRequest,
 	PEER_PATHS,
-	type PeerReply,
 	type PeerRequests,
+	type TrustRequests,
 } from './peer-requests.ts';
 import {toJsonText} from './answers.ts';
 import {pageText} from './page/document.ts';
 import {type Sections, sectionsOf} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
 
-/** `tcp`: from anywhere. `socket`: from root on this node. */
-export type Door = 'tcp' | 'socket';
+/** `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: from root on this node. */
+export type Door = 'tcp' | 'tls' | 'socket';
 
 interface Common {
 	readonly path: string;
@@ -41,7 +50,7 @@ export type Route =
 	| (Common & {
 			readonly kind: 'text';
 			readonly contentType: string;
-			readonly text: (door: Door, query: URLSearchParams) => string;
+			readonly text: (door: Door) => string;
 	  })
 	/** A page for browsers; other clients get text. */
 	| (Common & {readonly kind: 'page'; readonly text: () => string; readonly page: (door: Door) => string})
@@ -53,10 +62,21 @@ export type Route =
 			readonly contentType: string;
 			readonly query: (context: {readonly signal: AbortSignal}) => Promise<string>;
 	  })
-	/** A signed POST of another node. */
+	/** A POST of a member, which its key authenticates. The result is sent as JSON. */
 	| (Common & {
 			readonly kind: 'peer';
-			readonly handle: (body: Uint8Array, context: {readonly signal: AbortSignal}) => Promise<PeerReply>;
+			readonly handle: (
+				body: Uint8Array,
+				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
+			) => Promise<object> | object;
+	  })
+	/** A POST of any client with a certificate. The body carries its own proof: a token, or signed records. */
+	| (Common & {
+			readonly kind: 'enrollment';
+			/** The limit for a member's body. Other clients get PEER_MAX_BODY_BYTES. */
+			readonly maxBodyBytes?: number;
+			/** @param certificate The client's, DER in base64. */
+			readonly handle: (body: Uint8Array, certificate: string) => Promise<object> | object;
 	  })
 	/** A POST of hfs_config, answered by a stream of JSON lines. */
 	| (Common & {
@@ -66,7 +86,7 @@ export type Route =
 	  });
 
 export const methodsOf = (route: Route): readonly string[] => {
-	if (route.kind === 'peer' || route.kind === 'operation') return ['POST'];
+	if (route.kind === 'peer' || route.kind === 'enrollment' || route.kind === 'operation') return ['POST'];
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
 };
 
@@ -83,11 +103,13 @@ export interface RouteHandlers {
 	readonly onWatched?: () => void;
 	readonly peers: PeerRequests;
 	readonly control: ControlOperations;
+	readonly trust: MemberOperations & TrustRequests;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
 export const TEXT_TYPE = 'text/plain; charset=utf-8';
 const BOTH: readonly Door[] = ['tcp', 'socket'];
+const TLS: readonly Door[] = ['tls'];
 const SOCKET: readonly Door[] = ['socket'];
 const CONTROL_BODY_BYTES = 64 * 1024;
 /** The names in a whole tree. */
@@ -105,7 +127,7 @@ const welcome = (report: StatusReport): string =>
 		'',
 	].join('\n');
 
-/** Open to everybody, since they hold no secrets. */
+/** Open to everybody, since they hold no secrets. No node acts on them. */
 const statusRoutes = ({report, metrics, page, onWatched}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'page',
@@ -120,11 +142,9 @@ const statusRoutes = ({report, metrics, page, onWatched}: RouteHandlers): readon
 		path: '/v1/status',
 		doors: BOTH,
 		contentType: JSON_TYPE,
-		text: (door, query) => {
-			const whole = door === 'socket' ? report() : reportForAll(report());
-			const member = query.get('member');
-			if (member === null) onWatched?.();
-			return toJsonText(member === null ? whole : reportForMember(whole, member));
+		text: door => {
+			onWatched?.();
+			return toJsonText(door === 'socket' ? report() : reportForAll(report()));
 		},
 	},
 	{
@@ -199,25 +219,55 @@ const controlRoutes = ({control}: RouteHandlers): readonly Route[] => [
 	},
 ];
 
-/** Signed with the cluster's secret. */
-const peerRoutes = ({peers}: RouteHandlers): readonly Route[] => {
+const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
+	operation('/v1/token', async (body, context) => trust.token(parseTokenRequest(body), context)),
+	operation('/v1/join', async (body, context) => trust.join(parseTokenArgument(body), context)),
+	operation('/v1/remove', async (body, context) => trust.remove(parseRemoveRequest(body), context)),
+	operation('/v1/rotate-key', async (_body, context) => trust.rotateKey(context)),
+	{
+		kind: 'query',
+		path: '/v1/members',
+		doors: SOCKET,
+		contentType: JSON_TYPE,
+		query: async () => toJsonText(await trust.members()),
+	},
+];
+
+const peerRoutes = ({peers, trust, report}: RouteHandlers): readonly Route[] => {
 	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
 		kind: 'peer',
 		path,
-		doors: BOTH,
+		doors: TLS,
 		handle,
 	});
 	return [
-		route(PEER_PATHS.announce, async (body, context) => peers.announce(parsePeerRequest(body), context)),
-		route(PEER_PATHS.switching, async (body, context) => peers.switching(parsePeerRequest(body), context)),
-		route(PEER_PATHS.change, async (body, context) => ({
-			...(await peers.change(parseChangeRequest(body), context)),
-		})),
-		route(PEER_PATHS.adopt, async (body, context) => peers.adopt(parsePeerRequest(body), context)),
-		route(PEER_PATHS.locks, async (body, context) => peers.locks(parsePeerRequest(body), context)),
-		route(PEER_PATHS.reach, async (body, context) => ({
-			...(await peers.reach(parseReachRequest(body), context)),
-		})),
+		route(PEER_PATHS.status, (_body, {from}) => reportForMember(reportForAll(report()), from)),
+		...(['announce', 'switching', 'adopt', 'locks'] as const).map(name =>
+			route(PEER_PATHS[name], async (body, {from, signal}) =>
+				peers[name]({...parsePeerRequest(body), from}, {signal}),
+			),
+		),
+		route(PEER_PATHS.change, async (body, {from, signal}) =>
+			peers.change({...parseChangeRequest(body), from}, {signal}),
+		),
+		route(PEER_PATHS.reach, async (body, {from, signal}) =>
+			peers.reach({...parseReachRequest(body), from}, {signal}),
+		),
+		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
+		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),
+		{
+			kind: 'enrollment',
+			path: PEER_PATHS.keyring,
+			doors: TLS,
+			maxBodyBytes: MAX_KEYRING_BYTES,
+			handle: (body, certificate) => trust.keyring(parseKeyringRequest(body), fingerprintOf(certificate)),
+		},
+		{
+			kind: 'enrollment',
+			path: PEER_PATHS.join,
+			doors: TLS,
+			handle: async (body, certificate) => trust.admit(parseJoinRequest(body), certificate),
+		},
 	];
 };
 
@@ -226,4 +276,5 @@ export const routeTable = (handlers: RouteHandlers): readonly Route[] => [
 	...statusRoutes(handlers),
 	...peerRoutes(handlers),
 	...controlRoutes(handlers),
+	...memberRoutes(handlers),
 ];

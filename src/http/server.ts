@@ -1,4 +1,4 @@
-/** The HTTP server of a node: status for everybody, signed requests of other nodes, control by hfs_config over a Unix socket. */
+/** The HTTP server of a node: status for everybody, mutual TLS for other nodes on the same port, control by hfs_config over a Unix socket. */
 import {once} from 'node:events';
 import {
 	createServer,
@@ -9,13 +9,16 @@ import {
 	type ServerResponse,
 } from 'node:http';
 import {type AddressInfo, type Socket} from 'node:net';
+import {setTimeout as delay} from 'node:timers/promises';
 import createDebug from 'debug';
+import {LRUCache} from 'lru-cache';
 import {HekafsError} from '../errors.ts';
 import {Watchers} from './page/events.ts';
-import {type NodeUuid} from '../membership/ids.ts';
+import {type Credentials} from '../keys/key-store.ts';
+import {describeListener} from '../posix/tcp-sockets.ts';
+import {acceptTls} from './accept-tls.ts';
 import {requestHandler} from './request-handler.ts';
 import {type RouteHandlers, routeTable} from './routes.ts';
-import {SignatureVerifier} from './sign.ts';
 import {listenOnUnixSocket} from './unix-socket.ts';
 
 const debug = createDebug('hekafs:http');
@@ -33,9 +36,8 @@ class ConnectionSlots {
 		socket.once('close', () => this.#taken.delete(socket));
 	}
 
-	/** Called when the headers of a request are complete. */
-	answer(request: IncomingMessage, response: ServerResponse): void {
-		const {socket} = request;
+	/** Called when the headers of a request are complete. @param socket the TCP socket, also for a request over TLS */
+	answer(socket: Socket, request: IncomingMessage, response: ServerResponse): void {
 		if (!this.#taken.has(socket)) return;
 		this.#taken.set(socket, request);
 		response.once('close', () => {
@@ -68,23 +70,24 @@ const MAX_REQUESTS_PER_SOCKET = 100;
 /** An idle connection is closed after this time, which is longer than a peer's request may take. */
 const IDLE_TIMEOUT_MS = 65_000;
 const CLOSE_GRACE_MS = 500;
+const LISTEN_AGAIN_MS = 1000;
+const DESCRIBE_EVERY = 30;
+const MAX_MEMBER_ADDRESSES = 4096;
 
 export interface HttpServerOptions extends RouteHandlers {
 	/** Null: no TCP at all. Port 0: any free one. */
 	readonly tcp: {readonly host: string; readonly port: number} | null;
 	readonly socketPath: string;
-	/** This node; signed requests must be addressed to it. */
-	readonly self: () => NodeUuid;
-	/** The shared secret, 64 hexadecimal digits; undefined while it isn't known. */
-	readonly secret: () => Promise<string | undefined>;
-	/** IP addresses of the other nodes, which have connections of their own, so that other clients can't lock them out. */
-	readonly members: () => ReadonlySet<string>;
-	/** Time since 1970 in milliseconds. */
-	readonly now?: () => number;
+	readonly credentials: Credentials;
+	/**
+	 * Called with a sentence that names the process while another one holds the TCP port, and with undefined once the server has taken it.
+	 * The Unix socket works meanwhile.
+	 */
+	readonly onPortInUse: (problem: string | undefined) => void;
 }
 
 export interface HttpServer extends AsyncDisposable {
-	/** The TCP port in use; undefined without TCP. */
+	/** The TCP port in use; undefined without TCP, and while another process holds it. */
 	readonly port: number | undefined;
 	readonly socketPath: string;
 }
@@ -93,10 +96,6 @@ const listenFailed = (error: unknown, host: string, port: number): HekafsError =
 	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const where = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 	switch (code) {
-		case 'EADDRINUSE':
-			return new HekafsError('HEKAFS_PORT_IN_USE', `another program already listens on ${where}`, {
-				remedy: 'Stop it, or choose another address or port with --listen ADDR:PORT.',
-			});
 		case 'EACCES':
 			return new HekafsError('HEKAFS_NOT_ROOT', `no permission to listen on ${where}`, {
 				remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
@@ -109,14 +108,31 @@ const listenFailed = (error: unknown, host: string, port: number): HekafsError =
 	}
 };
 
-const listenOnTcp = async (server: Server, host: string, port: number): Promise<number> => {
+/** @returns False if another process holds the port. */
+const listenOnTcp = async (server: Server, host: string, port: number): Promise<boolean> => {
 	try {
 		server.listen({host, port});
 		await once(server, 'listening');
+		return true;
 	} catch (error) {
+		if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return false;
 		throw listenFailed(error, host, port);
 	}
-	return (server.address() as AddressInfo).port;
+};
+
+/** Any user can take an unprivileged port first, and that must not prevent the mount. So this retries until `closing` is aborted. */
+const listenWhenFree = async (
+	server: Server,
+	{host, port}: NonNullable<HttpServerOptions['tcp']>,
+	onPortInUse: HttpServerOptions['onPortInUse'],
+	closing: AbortSignal,
+): Promise<void> => {
+	// Finding the process reads the descriptors of all processes, which is too slow for every attempt.
+	for (let attempt = 0; !closing.aborted; attempt++) {
+		if (attempt % DESCRIBE_EVERY === 0) onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
+		const isDue = await delay(LISTEN_AGAIN_MS, true, {signal: closing}).catch(() => false);
+		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) return onPortInUse(undefined);
+	}
 };
 
 const closeServer = async (server: Server): Promise<void> => {
@@ -163,38 +179,46 @@ const makeServer = (handler: ReturnType<typeof requestHandler>): Server => {
 	return server;
 };
 
-/** Members of the cluster and all other clients have separate limits. */
-const limitConnections = (server: Server, members: HttpServerOptions['members']): void => {
+/**
+ * Addresses from which a member has authenticated have connection slots of their own, so that other clients cannot lock members out.
+ * @param tcpSocketOf maps a request's socket to the TCP socket below it
+ */
+const limitConnections = (
+	server: Server,
+	memberAddresses: Pick<ReadonlySet<string>, 'has'>,
+	tcpSocketOf: (socket: Socket) => Socket,
+): void => {
 	const ofMembers = new ConnectionSlots();
 	const ofOthers = new ConnectionSlots();
 	server.on('connection', socket => {
-		// A socket that listens on IPv6 shows IPv4 addresses as ::ffff:10.0.0.1.
-		const address = socket.remoteAddress?.replace(/^::ffff:/, '') ?? '';
-		(members().has(address) ? ofMembers : ofOthers).take(socket);
+		(memberAddresses.has(socket.remoteAddress ?? '') ? ofMembers : ofOthers).take(socket);
 	});
 	for (const places of [ofMembers, ofOthers])
-		server.on('request', (request, response) => places.answer(request, response));
+		server.on('request', (request, response) =>
+			places.answer(tcpSocketOf(request.socket), request, response),
+		);
 };
 
 /**
- * Starts to listen on TCP and on the Unix socket; both or neither.
- * @throws HekafsError HEKAFS_PORT_IN_USE, HEKAFS_ALREADY_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_USAGE
+ * Starts to listen on TCP and on the Unix socket.
+ * @throws HekafsError HEKAFS_ALREADY_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_USAGE
  */
 export const startHttpServer = async (options: HttpServerOptions): Promise<HttpServer> => {
 	const closing = new AbortController();
+	const memberAddresses = new LRUCache<string, true>({max: MAX_MEMBER_ADDRESSES});
 	const shared = {
 		routes: routeTable(options),
-		verifier: new SignatureVerifier(options.now === undefined ? {} : {now: options.now}),
-		self: options.self,
-		secret: options.secret,
+		credentials: options.credentials,
+		onMember: ({socket}: IncomingMessage) => void memberAddresses.set(socket.remoteAddress ?? '', true),
 		watchers: new Watchers(),
 		closing: closing.signal,
 	};
 	const tcp = makeServer(requestHandler('tcp', shared));
-	limitConnections(tcp, options.members);
+	const tcpSocketOf = acceptTls(tcp, options.credentials, LIMITS.headersTimeout, closing.signal);
+	limitConnections(tcp, memberAddresses, tcpSocketOf);
 	tcp.timeout = IDLE_TIMEOUT_MS;
 	const socket = makeServer(requestHandler('socket', shared));
-	const port = options.tcp === null ? undefined : await listenOnTcp(tcp, options.tcp.host, options.tcp.port);
+	const isPortInUse = options.tcp !== null && !(await listenOnTcp(tcp, options.tcp.host, options.tcp.port));
 	let removeSocket: () => Promise<void>;
 	try {
 		removeSocket = await listenOnUnixSocket(socket, options.socketPath);
@@ -202,13 +226,19 @@ export const startHttpServer = async (options: HttpServerOptions): Promise<HttpS
 		await closeServer(tcp);
 		throw error;
 	}
-	debug('listening on port %s and %s', port, options.socketPath);
+	const retrying = isPortInUse
+		? listenWhenFree(tcp, options.tcp, options.onPortInUse, closing.signal)
+		: undefined;
+	debug('listening on %o and %s', tcp.address(), options.socketPath);
 	return {
-		port,
+		get port() {
+			return (tcp.address() as AddressInfo | null)?.port;
+		},
 		socketPath: options.socketPath,
 		async [Symbol.asyncDispose]() {
 			await removeSocket();
 			closing.abort(new Error('hekafsd is stopping'));
+			await retrying;
 			await Promise.all([closeServer(tcp), closeServer(socket)]);
 		},
 	};

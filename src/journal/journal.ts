@@ -107,13 +107,6 @@ export class Journal {
 		return formatVector(this.#versions.all);
 	}
 
-	/** Whether somebody has changed something in this filesystem; true until the journals were read. */
-	get isUsed(): boolean {
-		const records = this.#o.overlay()?.records;
-		const isTold = this.#versions.all.size > 0 || !this.#follower.isCaughtUp;
-		return isTold || (records !== undefined && records.counter > this.#o.counter.start);
-	}
-
 	/** For the metrics. */
 	get figures(): JournalFigures {
 		return {

@@ -12,7 +12,20 @@ export interface LogQuery {
 	readonly locks?: boolean | undefined;
 }
 
+/** A change of the cluster's keyring, made on `node`. It comes from the keyring, not from a journal. */
+export interface MemberLine {
+	readonly kind: 'member';
+	readonly node: NodeUuid;
+	readonly timeMs: number;
+	readonly operation: 'join' | 'remove' | 'detach' | 'rotate-key' | 'revoke-key';
+	/** The node whose key was added or revoked. */
+	readonly member: NodeUuid;
+	readonly name: string;
+	readonly fingerprint: string;
+}
+
 export type LogLine =
+	| MemberLine
 	| {
 			readonly kind: 'record';
 			readonly node: NodeUuid;
@@ -49,6 +62,7 @@ export const isOfLocks = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boole
 export const isChosen = (line: LogLine, query: LogQuery): boolean => {
 	if (query.node !== undefined && line.node !== query.node) return false;
 	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
+	if (line.kind === 'member') return query.path === undefined && (query.uid ?? 0) === 0;
 	if (line.kind !== 'record') return true;
 	const {path, to, uid} = line.record;
 	if (query.uid !== undefined && uid !== query.uid) return false;
@@ -165,6 +179,10 @@ export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Recor
 	const base = {kind: line.kind, node: line.node, time: new Date(line.timeMs).toISOString()};
 	if (line.kind === 'missing') return {...base, from: line.from, to: line.to};
 	if (line.kind === 'cut-off') return base;
+	if (line.kind === 'member') {
+		const {operation, member, name, fingerprint} = line;
+		return {...base, operation, member, name, fingerprint};
+	}
 	const {record: r} = line;
 	return {
 		...base,

@@ -2,6 +2,9 @@
 import {type NodeUuid} from './ids.ts';
 import {type StatusReport} from './report.ts';
 
+/** What a node says about itself to an unauthenticated peer. Used only for advice, and to refuse bootstrapping a second filesystem. */
+export type ClusterClaim = 'nothing' | 'filesystem' | 'keyring';
+
 export type PeerAnswer =
 	| {
 			readonly kind: 'report';
@@ -12,6 +15,8 @@ export type PeerAnswer =
 	  }
 	/** No answer in time, at any address: the node may be down, cut off, or without hekafsd. */
 	| {readonly kind: 'silent'; readonly problem: string}
+	/** The two nodes do not accept each other's keys. `has` is absent if the peer does not speak TLS. */
+	| {readonly kind: 'untrusted'; readonly problem: string; readonly has?: ClusterClaim}
 	/** An answer came, but not this member's report. */
 	| {
 			readonly kind: 'invalid';
@@ -20,3 +25,7 @@ export type PeerAnswer =
 			/** The node that answered instead of the member, if it was another one. */
 			readonly other?: NodeUuid;
 	  };
+
+/** Whether an untrusted peer says that it belongs to a cluster. */
+export const claimsCluster = (answer: PeerAnswer): boolean =>
+	answer.kind === 'untrusted' && answer.has !== undefined && answer.has !== 'nothing';

@@ -46,8 +46,8 @@ const MAX_CHAINS = 16;
 const MAX_TEXT = 300;
 const MAX_MEMBERS = 1024;
 
-export const reachRequestSchema: z.ZodType<ReachRequest> = z.object({
-	from: nodeUuidSchema,
+/** `from` is not sent: the client's key says who asks. */
+export const reachRequestSchema: z.ZodType<Omit<ReachRequest, 'from'>> = z.object({
 	ports: z.array(portSchema).min(1).max(MAX_PORTS),
 });
 

@@ -5,6 +5,7 @@ export const REASON_CODES = [
 	'starting',
 	'no-filesystem',
 	'no-members',
+	'not-joined',
 	'mount-failed',
 	'mount-silent',
 	'markers-unreadable',
@@ -24,7 +25,9 @@ export const REASON_CODES = [
 	'reading-copy',
 	'copy-not-kept',
 	'peer-unreachable',
+	'peer-untrusted',
 	'members-unknown',
+	'port-in-use',
 	'stopping',
 ] as const;
 export type ReasonCode = (typeof REASON_CODES)[number];

@@ -1,6 +1,7 @@
 /** Constructors of the reasons: a sentence that says what is wrong, and the command or step that helps. */
 import {type BrickClock} from './brick-clock.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
+import {type KeyRevocation} from './keyring.ts';
 import {type Marker} from './marker.ts';
 import {MAX_REASON_LENGTH, type Reason, type ReasonCode} from './reason.ts';
 import {type Server, type ServerSet} from './server-set.ts';
@@ -16,10 +17,12 @@ const BY_HAND = '`hfs_config volfile > ~/hekafs.vol && glusterfs -f ~/hekafs.vol
 /** For another node, where it is not known how hekafsd was installed. */
 const START = '`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit';
 /** Without its state file, a node asks its peers which filesystem there is. Its brick stays where it is. */
-const FORGET =
+export const FORGET =
 	'stop hekafsd (`systemctl stop hekafsd`, or `kill $(cat /run/hekafs/hekafsd.pid)`), `mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old`, and start it again (`systemctl start hekafsd`, or `hekafsd --daemonize`)';
 /** Two filesystems in one cluster. A node that starts while another one still has the given-up filesystem would take that again. */
 export const KEEP_ONE = `keep one; on all nodes of the other, also those that are no config servers: ${FORGET}; start none of them before all are stopped`;
+const joinVia = (member: string): string =>
+	`run \`hfs_config token\` on ${member}, then \`hfs_config join TOKEN\` on this node`;
 const STATUS = 'run `hfs_config status` for details';
 
 const HEAL =
@@ -43,13 +46,13 @@ export const reasonFor = {
 		reason(
 			'no-filesystem',
 			'no node of this cluster serves a configuration filesystem',
-			'run `hfs_config serve` on the node that shall be the first config server',
+			'run `hfs_config serve` on the node that shall be the first config server; the others then join it with `hfs_config token` and `hfs_config join TOKEN`',
 		),
 	noMembers: () =>
 		reason(
 			'no-members',
 			'this node is alone in its cluster and does not serve',
-			"to join a cluster, run `gluster peer probe HOST` on one of its nodes, with this node's name; only on the first node of a new cluster, run `hfs_config serve` here",
+			"to join a cluster, run `gluster peer probe HOST` (with this node's name) and `hfs_config token` on one of its nodes, then `hfs_config join TOKEN` here; only on the first node of a new cluster, run `hfs_config serve` here",
 		),
 	mountFailed: (problem: string) =>
 		reason(
@@ -57,11 +60,24 @@ export const reasonFor = {
 			`the configuration filesystem could not be mounted: ${problem}`,
 			'wait, hekafsd tries again; run `hfs_config plan` to see what it tries, and read the log of the mount in /var/log/hekafs',
 		),
-	notAdmitted: () =>
+	/** @param member the address of a peer that says it belongs to a cluster */
+	notJoined: (member: string) =>
+		reason('not-joined', `this node has not joined the cluster of ${member}`, joinVia(member)),
+	/** After an upgrade from version 0.2, or after the loss of the keyring file. */
+	noKeyring: ({servers}: ServerSet) =>
 		reason(
-			'mount-failed',
-			'the config servers do not admit this node: to them it is no member of the cluster',
-			"if it shall be one (it may have been detached while it was off), run `gluster peer probe HOST` on one of them, with this node's name; it is admitted within half a minute",
+			'not-joined',
+			'this node has no keyring, so it trusts no other node; after an upgrade from version 0.2, every node has to join once',
+			`run \`hfs_config token\` on one config server, such as ${servers[0]!.address}, then \`hfs_config join TOKEN\` on every other node`,
+		),
+	/** @param revocation undefined if the keyring does not list this node's key at all */
+	keyRevoked: (revocation: (KeyRevocation & {readonly at: string}) | undefined) =>
+		reason(
+			'not-joined',
+			revocation === undefined
+				? "the cluster's keyring does not list the key of this node"
+				: `the key of this node was revoked at ${revocation.at} (${revocation.cause})`,
+			`to join again, make sure that \`gluster peer status\` on a member lists this node; ${joinVia('that member')}`,
 		),
 	mountSilent: (timeoutMs: number) =>
 		reason(
@@ -220,6 +236,19 @@ export const reasonFor = {
 			'peer-unreachable',
 			`hekafsd of member ${node} can't be asked: ${problem}`,
 			`start hekafsd on it (${START}), or look for a firewall in front of its port (8080 unless --listen says otherwise)`,
+		),
+	peerUntrusted: (name: string, problem: string) =>
+		reason(
+			'peer-untrusted',
+			`peer ${name} is not trusted: ${problem}`,
+			`install HekaFS 0.3 or later on ${name}; run \`hfs_config token\` on a member, then \`hfs_config join TOKEN\` on ${name}`,
+		),
+	/** @param problem names the port and the process that holds it */
+	portInUse: (problem: string) =>
+		reason(
+			'port-in-use',
+			`other nodes cannot reach this hekafsd: ${problem}`,
+			'stop that process, and hekafsd takes the port within a second; or set another port with `--listen` on all nodes',
 		),
 	membersUnknown: (problem: string) =>
 		reason(

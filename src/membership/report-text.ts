@@ -39,8 +39,12 @@ export const brickWord = (
 	up ? 'up' : uuid === node.uuid && brick?.running === true ? 'runs, not reached' : 'down';
 
 /** The state of glusterd's connection to a member, for people. glusterd takes minutes to notice that a machine is cut off. */
-export const connectionWord = ({connected, answers}: Member): string =>
-	connected ? (answers === false ? 'connected, as it last knew' : 'connected') : 'disconnected';
+export const connectionWord = ({connected, answers, joined}: Member): string =>
+	connected
+		? answers === false && joined !== false
+			? 'connected, as it last knew'
+			: 'connected'
+		: 'disconnected';
 
 /**
  * Text after the number of heals while a server is down. Its needs can be counted only when it is back, and until then GlusterFS heals

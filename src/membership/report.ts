@@ -10,7 +10,6 @@ import {
 	counterSchema,
 	epochSchema,
 	filesystemIdSchema,
-	formatSchema,
 	MAX_SERVERS,
 	nodeUuidSchema,
 	pathSchema,
@@ -18,6 +17,7 @@ import {
 	serverSetSchema,
 	setIdSchema,
 	timeSchema,
+	UNKNOWN_FORMAT,
 } from './schema.ts';
 import {type ServerSet} from './server-set.ts';
 
@@ -30,8 +30,8 @@ export interface Member {
 	readonly connected: boolean;
 	/** Whether its hekafsd answered when it was last asked; undefined before the first time. */
 	readonly answers?: boolean | undefined;
-	/** Whether its glusterd refuses this node's, since this node was detached there. Only known on this node. */
-	readonly rejects?: true | undefined;
+	/** Whether this node's keyring lists a valid key for it. */
+	readonly joined?: boolean | undefined;
 }
 
 interface CopyReport {
@@ -88,7 +88,8 @@ export interface PluginsReport {
 }
 
 export interface StatusReport {
-	readonly format: 1;
+	/** Version 0.2 wrote and accepts only format 1, so it does not act on the reports of later versions. */
+	readonly format: 2;
 	/** Version of the program that answers. */
 	readonly version: string;
 	readonly node: {readonly uuid: NodeUuid; readonly hostname: string};
@@ -100,8 +101,8 @@ export interface StatusReport {
 	readonly set: ServerSet | null;
 	/** The highest attempt to change that set that has ended without effect, as far as this node knows (docs/MEMBERSHIP.md). */
 	readonly closed?: number;
-	/** Nobody has changed anything in this node's filesystem since it was founded here alone: it gives way to another one. */
-	readonly unused?: true | undefined;
+	/** `Keyring.digest`. A peer with another digest synchronizes the keyring. */
+	readonly keyring?: string | undefined;
 	/** The new set of the change that this node carries out now. */
 	readonly acting?: SetId | undefined;
 	/** Whether this node is in the set, and so should run a brick. */
@@ -145,14 +146,11 @@ export const reportForAll = (report: StatusReport): StatusReport => {
 	};
 };
 
-/**
- * The report for another node, whose size must not grow with the cluster: of the members only that node. If it is none, another one is
- * named: no members at all mean that they are not known.
- */
-export const reportForMember = (report: StatusReport, uuid: string): StatusReport => {
-	const own = report.members.filter(member => member.uuid === uuid);
-	return {...report, members: own.length > 0 ? own : report.members.slice(0, 1)};
-};
+/** The report for another node. It lists only that node as a member, so that its size does not grow with the cluster. */
+export const reportForMember = (report: StatusReport, uuid: string): StatusReport => ({
+	...report,
+	members: report.members.filter(member => member.uuid === uuid),
+});
 
 export type ReportRead =
 	| {readonly kind: 'report'; readonly report: StatusReport}
@@ -193,6 +191,7 @@ const memberSchema: z.ZodType<Member> = z.object({
 	addresses: z.array(addressSchema).max(MAX_ADDRESSES),
 	connected: z.boolean(),
 	answers: z.boolean().optional(),
+	joined: z.boolean().optional(),
 });
 
 const copySchema = z.object({
@@ -241,7 +240,7 @@ const pluginsSchema: z.ZodType<PluginsReport> = z.object({
 
 const reportSchema: z.ZodType<StatusReport> = z
 	.object({
-		format: formatSchema,
+		format: z.literal(2, {error: UNKNOWN_FORMAT}),
 		version: text(MAX_VERSION_LENGTH),
 		node: z.object({uuid: nodeUuidSchema, hostname: text(MAX_HOSTNAME_LENGTH)}),
 		time: timeSchema,
@@ -249,7 +248,7 @@ const reportSchema: z.ZodType<StatusReport> = z
 		filesystemId: filesystemIdSchema.nullable(),
 		set: serverSetSchema.nullable(),
 		closed: counterSchema.default(0),
-		unused: z.literal(true).optional(),
+		keyring: text(MAX_VERSION_LENGTH).optional(),
 		acting: setIdSchema.optional(),
 		serving: z.boolean(),
 		brick: z.object({running: z.boolean(), port: portSchema, epoch: epochSchema.nullable()}).nullable(),

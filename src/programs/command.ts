@@ -38,6 +38,7 @@ const PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	glfsheal: 'glusterfs-server',
 	gluster: 'glusterfs-server',
 	glusterd: 'glusterfs-server',
+	openssl: 'openssl',
 };
 
 /** The error for a program that this machine does not have; `program` is a name or a path. */

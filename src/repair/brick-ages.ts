@@ -79,8 +79,11 @@ export class BrickAges {
 	/** Takes over the clocks from other nodes' reports. To be called before a brick is started after a report. */
 	learn(reports: readonly StatusReport[]): void {
 		this.#follow();
-		for (const {node, filesystemId, serving, clocks} of reports) {
-			if (!serving || clocks === undefined || filesystemId !== this.#filesystemId) continue;
+		const set = this.#o.node.state?.set;
+		for (const {node, filesystemId, clocks} of reports) {
+			// A stamp can stop a brick, so this node's own set decides who is a server, and not the sender's claim.
+			if (set === undefined || !hasServer(set, node.uuid)) continue;
+			if (clocks === undefined || filesystemId !== this.#filesystemId) continue;
 			this.#heard.add(node.uuid);
 			for (const clock of clocks) this.#remember(clock);
 		}

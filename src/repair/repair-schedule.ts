@@ -307,6 +307,7 @@ export const makeRepairSchedule = (
 		logDirectory: config.log,
 		staging,
 		addressOf: gluster.addressOf,
+		reachable: gluster.reachable,
 		tls: gluster.tls,
 	});
 	return new RepairSchedule({

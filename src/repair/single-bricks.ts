@@ -6,8 +6,8 @@ import {type CopyOfFile} from '../backing/directory.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {type ClientMount, mountGeneration} from '../gluster/client-mount.ts';
 import {listHeals} from '../gluster/self-heal.ts';
-import {clientName, countingVolfile, singleVolfile, type TlsFiles} from '../gluster/volfile.ts';
-import {reachableServers} from '../heal/gluster-ports.ts';
+import {clientName, countingVolfile, singleVolfile} from '../gluster/volfile.ts';
+import {type TlsFiles} from '../keys/key-store.ts';
 import {filesOf} from '../journal/journal.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {MACHINERY} from '../heal/store.ts';
@@ -276,8 +276,9 @@ export interface GlusterRepairOptions {
 	readonly staging: Staging;
 	/** The address at which this node reaches a server. */
 	readonly addressOf: (server: Server) => string;
-	/** Undefined: no TLS. */
-	readonly tls: TlsFiles | undefined;
+	/** The servers whose bricks accept a connection now. */
+	readonly reachable: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
+	readonly tls: TlsFiles;
 }
 
 /** Finds split brain with glfsheal, and reaches single copies through a mount of each brick. */
@@ -290,7 +291,7 @@ export class GlusterRepair implements RepairPort {
 
 	async unhealed(set: ServerSet): Promise<readonly string[]> {
 		const {addressOf, runDirectory, tls} = this.#o;
-		const only: ReadonlySet<NodeUuid> = await reachableServers(set, addressOf);
+		const only: ReadonlySet<NodeUuid> = await this.#o.reachable(set);
 		if (only.size < 2) return [];
 		return listHeals({volfile: countingVolfile({set, addressOf, only, tls}), tmpDirectory: runDirectory});
 	}
@@ -315,7 +316,7 @@ export class GlusterRepair implements RepairPort {
 
 	async open(set: ServerSet): Promise<SingleBricks> {
 		const {addressOf, runDirectory, logDirectory, staging, tls} = this.#o;
-		const reachable = await reachableServers(set, addressOf);
+		const reachable = await this.#o.reachable(set);
 		return openSingleBricks({
 			set,
 			servers: set.servers.filter(({uuid}) => reachable.has(uuid)),

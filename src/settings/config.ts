@@ -97,8 +97,6 @@ export interface DaemonConfig {
 	readonly pageChanges: PageChanges;
 	/** Whether programs that watch files are told what other nodes change. */
 	readonly watchers: boolean;
-	/** Directory with the certificates for GlusterFS; without it there is no TLS. */
-	readonly tls: string;
 	/** The directory with validators and hooks. */
 	readonly plugins: string;
 	/** How long a validator may check one content. */
@@ -122,7 +120,6 @@ const check = (config: DaemonConfig, configFile: string): void => {
 		['--brick-dir', config.brickDir],
 		['--glusterd-dir', config.glusterdDir],
 		['--plugins', config.plugins],
-		['--tls', config.tls],
 		...(config.backend.kind === 'local' ? [['--backend', config.backend.directory] as const] : []),
 	]);
 	const {writesMs} = config.deadlines;
@@ -177,7 +174,6 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 		pageChanges: flags.pageChanges,
 		watchers: flags.watchers === 'on',
 		plugins: flags.plugins,
-		tls: flags.tls,
 		validatorLimitMs: flags.validatorLimit * 1000,
 		validatorFailure: flags.validatorFailure,
 		controlSocket: controlSocketIn(flags.run),

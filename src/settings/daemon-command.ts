@@ -49,7 +49,6 @@ export interface Flags {
 	pageChanges: PageChanges;
 	watchers: 'on' | 'off';
 	plugins: string;
-	tls: string;
 	validatorLimit: number;
 	validatorFailure: FailurePolicy;
 	config?: string;
@@ -92,8 +91,7 @@ const addPlaces = (command: Command): Command =>
 			'--address <name>',
 			'how the other nodes reach this one (default: what glusterd tells)',
 			parseAddress,
-		)
-		.option('--tls <dir>', 'certificates for GlusterFS, if there', parsePath, '/etc/hekafs.tls');
+		);
 
 const addTimes = (command: Command): Command =>
 	command

@@ -51,7 +51,7 @@ test('a founding that was cut off before its record is undone without waiting fo
 	const run = await before(CHANGES[0]!, SEED);
 	const {cluster} = run;
 	const {machine} = cluster.daemon(1);
-	cluster.dies = (_daemon, what) => (what.includes('.hekafs/secret') ? 'process' : undefined);
+	cluster.dies = (_daemon, what) => (what.includes('.hekafs/set') ? 'process' : undefined);
 	t.is(await run.request({kind: 'serve', node: 1}), undefined);
 	t.is(machine.state?.founding, true);
 	cluster.dies = () => undefined;

@@ -7,14 +7,11 @@ import {BrickDisk} from './memory-bricks.ts';
 import {markerOf, recordOf} from './sets.ts';
 import {type Machine} from './simulated-machine.ts';
 
-export const SECRET = '5'.repeat(64);
-
 /** Puts the bricks of a set, equal and healed, and the state files of all nodes in place. */
 export const layOut = (machines: readonly Machine[], set: ServerSet): void => {
 	for (const machine of machines) {
 		const serves = set.servers.some(server => server.uuid === machine.uuid);
 		const directory = `/bricks/conf-${setIdOf(set)}`;
-		machine.secret = SECRET;
 		machine.stateFile = formatNodeState({
 			format: 2,
 			filesystemId: set.filesystemId,
@@ -28,7 +25,6 @@ export const layOut = (machines: readonly Machine[], set: ServerSet): void => {
 		if (!serves) continue;
 		const disk = new BrickDisk();
 		disk.put('.hekafs', {kind: 'dir'});
-		disk.put('.hekafs/secret', {kind: 'file', data: `${SECRET}\n`});
 		disk.put('.hekafs/set', {kind: 'file', data: formatSetRecord(recordOf(set))});
 		disk.put('.hekafs/markers', {kind: 'dir'});
 		for (const {number, uuid} of machines) {

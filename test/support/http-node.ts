@@ -1,16 +1,25 @@
 /** A node's HTTP server on a free port and a temporary socket, with handlers that record what they are asked. */
+import {once} from 'node:events';
 import {mkdtemp, rm} from 'node:fs/promises';
-import {connect} from 'node:net';
+import {type RequestListener} from 'node:http';
+import {createServer} from 'node:https';
+import {type AddressInfo, connect} from 'node:net';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {type ExecutionContext} from 'ava';
+import {PeerClient} from '../../src/http/peer-client.ts';
 import {type ControlOperations, type ControlContext} from '../../src/http/control.ts';
 import {type PeerRequests} from '../../src/http/peer-requests.ts';
 import {type HttpServer, type HttpServerOptions, startHttpServer} from '../../src/http/server.ts';
+import {type Credentials} from '../../src/keys/key-store.ts';
+import {answerSync} from '../../src/keys/keyring-sync.ts';
+import {type NodeKey} from '../../src/keys/node-key.ts';
 import {FIRST_EPOCH, parseFilesystemId, parseNodeUuid, type Generation} from '../../src/membership/ids.ts';
+import {type Keyring} from '../../src/membership/keyring.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {makeServerSet} from '../../src/membership/server-set.ts';
+import {credentialsOf, keyringOf, newKey} from './keys.ts';
 
-export const SECRET = '0123456789abcdef'.repeat(4);
 export const NODE_A = parseNodeUuid('11111111-1111-4111-8111-111111111111')!;
 export const NODE_B = parseNodeUuid('22222222-2222-4222-8222-222222222222')!;
 export const NODE_C = parseNodeUuid('22222222-3333-4333-8333-333333333333')!;
@@ -21,7 +30,7 @@ export const SET = makeServerSet(FILESYSTEM, FIRST_EPOCH, [
 ]);
 
 export const REPORT: StatusReport = {
-	format: 1,
+	format: 2,
 	version: '0.1.0',
 	node: {uuid: NODE_A, hostname: 'alpha'},
 	time: '2026-01-02T03:04:05.000Z',
@@ -106,6 +115,69 @@ export const recordingPeers = (calls: Call[]): PeerRequests => {
 	};
 };
 
+const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOptions['trust'] => {
+	const act = async (name: string, request?: unknown): Promise<{text: string}> => {
+		calls.push({name, request});
+		return Promise.resolve({text: `${name} done`});
+	};
+	return {
+		token: async (request, {line}) => {
+			await act('token', request);
+			line(JSON.stringify({token: 'hekafs1.x', expiresAt: REPORT.time}));
+			return {text: ''};
+		},
+		join: async request => act('join', request),
+		remove: async request => act('remove', request),
+		rotateKey: async () => act('rotateKey'),
+		members: async () =>
+			Promise.resolve([
+				{
+					uuid: NODE_A,
+					name: 'alpha',
+					local: true,
+					role: 'server',
+					state: 'up',
+					fingerprints: ['ab'.repeat(32)],
+				},
+				{uuid: NODE_C, name: 'gamma', local: false, role: null, state: 'not-joined', fingerprints: []},
+			]),
+		keyring: (records, client) => answerSync(credentials, client, records, true),
+		admit: async request => act('admit', request).then(() => ({records: []})),
+		pool: async () => act('pool').then(() => []),
+		connections: () => [],
+	};
+};
+
+let keys: Promise<readonly [NodeKey, NodeKey]> | undefined;
+let keyring: Keyring | undefined;
+
+/** Fresh replicas of one keyring that lists NODE_A, which `startNode` starts, and NODE_B. */
+export const memberCredentials = async (): Promise<Record<'a' | 'b', ReturnType<typeof credentialsOf>>> => {
+	const [a, b] = await (keys ??= Promise.all([newKey(), newKey()]));
+	keyring ??= keyringOf([NODE_A, a], [NODE_B, b]);
+	return {a: credentialsOf(a, keyring), b: credentialsOf(b, keyring)};
+};
+
+/** A client of a server on loopback; by default it has the key of NODE_B. */
+export const clientOf = async (port: number, credentials?: Credentials): Promise<PeerClient> =>
+	new PeerClient({
+		credentials: credentials ?? (await memberCredentials()).b,
+		addressesOf: () => ['127.0.0.1'],
+		port,
+	});
+
+/** Starts a bare HTTPS server with the key of NODE_A, until the test ends. @returns Its port. */
+export const listenAsNodeA = async (t: ExecutionContext, listener: RequestListener): Promise<number> => {
+	const {pem} = (await memberCredentials()).a.key;
+	const server = createServer({key: pem, cert: pem}, listener).listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	t.teardown(() => {
+		server.close();
+		server.closeAllConnections();
+	});
+	return (server.address() as AddressInfo).port;
+};
+
 export interface HttpNode extends AsyncDisposable {
 	readonly server: HttpServer;
 	readonly port: number;
@@ -117,12 +189,13 @@ export interface HttpNode extends AsyncDisposable {
 export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promise<HttpNode> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	const calls: Call[] = [];
+	const credentials = changes.credentials ?? (await memberCredentials()).a;
 	const starting = startHttpServer({
 		tcp: {host: '127.0.0.1', port: 0},
 		socketPath: join(directory, 'run', 'control.sock'),
-		self: () => NODE_A,
-		members: () => new Set(),
-		secret: async () => Promise.resolve(SECRET),
+		credentials,
+		onPortInUse: () => undefined,
+		trust: recordingTrust(calls, credentials),
 		report: () => REPORT,
 		metrics: async () => Promise.resolve('hekafs_gate_open 1\n'),
 		page: () => ({

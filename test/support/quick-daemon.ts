@@ -304,7 +304,6 @@ function* correct(world: QuickWorld, node: QuickNode, correction: Correction): R
 		case 'reconnect': // A client here finds a quorum at once.
 		case 'rebuild-brick': // No brick is taken back in time here.
 		case 'settle-founding':
-		case 'give-way': // There is one filesystem.
 			break;
 	}
 }
@@ -334,7 +333,6 @@ export const turn = (world: QuickWorld, node: QuickNode, orphaned: boolean): voi
 		brickFailed: false,
 		brickStuck: false,
 		brickOutdated: false,
-		givesWayTo: undefined,
 		selfHealRunning: true,
 		orphaned,
 		newestKnown: node.heard,

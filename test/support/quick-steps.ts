@@ -396,7 +396,6 @@ export function* runStep(context: QuickContext, step: Step): Run {
 		case 'setBrickAside':
 		case 'writeChange':
 		case 'removeChange':
-		case 'writeSecret':
 			// What is left of a brick that leaves is the loop's; nothing here depends on the others.
 			break;
 	}

@@ -53,7 +53,7 @@ export const reportOf = (
 ): StatusReport => {
 	const serving = set?.servers.some(s => s.uuid === uuidOf(n)) ?? false;
 	return {
-		format: 1,
+		format: 2,
 		version: '0.1.0',
 		node: {uuid: uuidOf(n), hostname: `h${n}`},
 		time: NOW,

@@ -182,7 +182,7 @@ export class SimulatedCluster {
 						.filter(machine => machine?.brick !== undefined && this.reaches(this.#byUuid(from)!, machine))
 						.map(machine => machine!.uuid),
 				),
-			post: async (from, to, request, secret) => this.#post(from, to, request, secret),
+			post: async (from, to, request) => this.#post(from, to, request),
 			ask: from => this.#ask(from),
 			dies: (daemon, what, phase) => {
 				const how = this.dies(daemon, what, phase);
@@ -226,7 +226,7 @@ export class SimulatedCluster {
 		};
 	}
 
-	async #post(from: Daemon, to: NodeUuid, request: Message, secret: string): Promise<unknown> {
+	async #post(from: Daemon, to: NodeUuid, request: Message): Promise<unknown> {
 		const fate = this.fateOf(from, to, request);
 		if (fate !== 'delivered')
 			this.note(
@@ -244,11 +244,6 @@ export class SimulatedCluster {
 				const peer = this.#reached(from, to);
 				if (peer === undefined) {
 					this.clock.after(REFUSED_MS, () => reject(unreachable()));
-					return;
-				}
-				if (peer.machine.secret !== secret) {
-					const code = peer.machine.secret === undefined ? 'HEKAFS_NOT_JOINED' : 'HEKAFS_UNAUTHENTICATED';
-					reject(new HekafsError(code, `node ${to} has another secret`));
 					return;
 				}
 				const back = (settle: () => void): void => {

@@ -35,7 +35,7 @@ export interface DaemonWorld {
 	/** Servers whose brick, whatever it exports, takes a connection from this machine. */
 	readonly reachable: (set: ServerSet, from: NodeUuid) => ReadonlySet<NodeUuid>;
 	/** Carries a request to another node; rejects when it or its answer is lost. */
-	readonly post: (from: Daemon, to: NodeUuid, request: Message, secret: string) => Promise<unknown>;
+	readonly post: (from: Daemon, to: NodeUuid, request: Message) => Promise<unknown>;
 	/** What asking everybody gives. */
 	readonly ask: (from: Daemon) => Findings;
 	/** Whether this call of the daemon, before or after its effect, is where it dies. */
@@ -112,12 +112,12 @@ export class Daemon {
 				copies: () => ({copy: undefined, problem: undefined, complete: false}),
 			},
 			peers: {
-				post: async (peer, request, secret) => (await this.#post(peer, request, secret)) as PeerResult,
-				ask: async (peer, change, question, secret) =>
-					(await this.#post(peer, {kind: 'change', change, question}, secret)) as Answer,
-				blames: async (peer, change, among, secret) => {
+				post: async (peer, request) => (await this.#post(peer, request)) as PeerResult,
+				ask: async (peer, change, question) =>
+					(await this.#post(peer, {kind: 'change', change, question})) as Answer,
+				blames: async (peer, change, among) => {
 					const question = {kind: 'blames', among} as const;
-					const reply = await this.#post(peer, {kind: 'change', change, question}, secret);
+					const reply = await this.#post(peer, {kind: 'change', change, question});
 					return (reply as {entries: number}).entries;
 				},
 			},
@@ -131,7 +131,6 @@ export class Daemon {
 			node: this.node,
 			knowledge: () => this.#knowledge(),
 			afterTurn: () => undefined,
-			isUsed: () => true,
 		});
 		this.changes = new Changes({
 			node: this.node,
@@ -215,11 +214,11 @@ export class Daemon {
 		});
 	};
 
-	async #post(peer: NodeUuid, message: Message, secret: string): Promise<unknown> {
+	async #post(peer: NodeUuid, message: Message): Promise<unknown> {
 		const what = `post ${nameOf(message)}`;
 		if (!this.alive || this.#dies(what, 'before')) return never();
 		try {
-			return await this.#world.post(this, peer, message, secret);
+			return await this.#world.post(this, peer, message);
 		} finally {
 			if (this.#dies(what, 'after')) await never();
 		}
@@ -321,7 +320,6 @@ export class Daemon {
 				answer.kind === 'report' && answer.report.acting !== undefined ? [answer.report.acting] : [],
 			),
 			hints: [],
-			detached: false,
 			areServersHealthy: areHealthy(
 				this.node.state?.set.servers.filter(({uuid}) => uuid !== this.node.self) ?? [],
 				answers,

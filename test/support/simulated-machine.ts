@@ -59,7 +59,6 @@ export class Machine {
 	/** A firewall keeps this machine from other bricks. */
 	isWalledOff = false;
 	stateFile: string | undefined;
-	secret: string | undefined;
 	#aside = 0;
 
 	constructor(uuid: NodeUuid, number: number, world: MachineWorld) {
@@ -97,10 +96,6 @@ export class Machine {
 					this.stateFile = formatNodeState(defects.forgets?.(state) ?? state);
 				}),
 			remove: () => carry('state.json', () => (this.stateFile = undefined)),
-			readSecret: () => this.secret,
-			writeSecret: secret => {
-				if (secret !== this.secret) carry('secret', () => (this.secret = secret));
-			},
 		};
 	}
 

@@ -281,7 +281,6 @@ const TO_ANOTHER_MOUNT: ReadonlySet<Correction['kind']> = new Set([
 	'adopt',
 	'adopt-recorded',
 	'become-retired',
-	'give-way',
 	'reconnect',
 	'settle',
 	'settle-founding',

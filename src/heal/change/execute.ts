@@ -1,8 +1,8 @@
 /** Executes the plan of a change of the server set, and ends the change if a step fails. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
-import {type FilesystemId, type NodeUuid} from '../../membership/ids.ts';
-import {type PeerAnswer} from '../../membership/peer-answer.ts';
+import {type NodeUuid} from '../../membership/ids.ts';
+import {claimsCluster, type PeerAnswer} from '../../membership/peer-answer.ts';
 import {setIdOf} from '../../membership/server-set.ts';
 import {type Word} from '../../membership/vote.ts';
 import {type Loop} from '../loop.ts';
@@ -43,7 +43,6 @@ export const execute = async (
 		maintenance: undefined,
 		lockedIn: undefined,
 		brickDirectory: undefined,
-		secret: node.ports.stateStore.readSecret(),
 		deferring: new Set(),
 		fenced: false,
 		decided: false,
@@ -58,8 +57,7 @@ export const execute = async (
 			node.ports.log(`step ${i + 1} of ${steps.length}, ${step.kind}: ${text}`);
 			for (const name of [i + 1, step.kind]) await node.ports.atStep?.(`before:${name}`);
 			if (told.includes(step)) progress(text, told.indexOf(step) + 1, told.length);
-			if (step.kind === 'adopt' && plan.from === undefined)
-				await requireOnlyFounder(discover, plan.to.filesystemId);
+			if (step.kind === 'adopt' && plan.from === undefined) await requireOnlyFounder(discover, plan);
 			await runStep(context, step);
 			await node.ports.atStep?.(`after:${i + 1}`);
 		}
@@ -77,12 +75,12 @@ export const execute = async (
 /** Two nodes that found a filesystem at the same moment did not see each other before. Now each does, and neither goes on. */
 const requireOnlyFounder = async (
 	discover: ActingNode['discover'],
-	filesystemId: FilesystemId,
+	{to, ignoresPeers}: Plan,
 ): Promise<void> => {
 	const {answers} = await discover();
 	for (const [uuid, answer] of answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;
-		if (other !== null && other !== filesystemId) {
+		if ((other !== null && other !== to.filesystemId) || (claimsCluster(answer) && ignoresPeers !== true)) {
 			throw new HekafsError('HEKAFS_BUSY', `node ${uuid} founds a config filesystem at the same moment`, {
 				remedy: 'Run `hfs_config serve` again on one node only.',
 			});

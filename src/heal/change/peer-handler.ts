@@ -1,4 +1,4 @@
-/** Answers the requests of other nodes during a change of the server set; http/ has checked their signatures. */
+/** Answers the requests of other nodes during a change of the server set; http/ has authenticated them. */
 import {HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';

@@ -1,7 +1,9 @@
 /** Plans `hfs_config serve`: founds a filesystem if there is none, else joins it. Pure. */
 import {type SetChange} from '../../membership/change.ts';
 import {type FilesystemId, FIRST_EPOCH, nextEpoch} from '../../membership/ids.ts';
+import {claimsCluster} from '../../membership/peer-answer.ts';
 import {serverNames} from '../../membership/reasons.ts';
+import {type Member} from '../../membership/report.ts';
 import {MAX_SERVERS} from '../../membership/schema.ts';
 import {hasServer, makeServerSet, type ServerSet} from '../../membership/server-set.ts';
 import {
@@ -17,7 +19,6 @@ import {
 	type PlanResult,
 	type Refusal,
 	refuse,
-	silentMembers,
 	sizeWarnings,
 	stepsAfterDecision,
 } from './plan.ts';
@@ -25,7 +26,7 @@ import {
 interface FoundRequest {
 	/** A new random UUID, used unless this node has begun founding before. */
 	readonly newFilesystemId: FilesystemId;
-	/** Whether the operator vouches that the members which can't be asked belong to no filesystem (`--found`). */
+	/** Whether the operator vouches that no peer belongs to a filesystem that this node should join (`--found`). */
 	readonly found: boolean;
 }
 
@@ -114,7 +115,7 @@ const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined 
 	);
 };
 
-/** The servers must know this node: otherwise the other nodes would not find it, and the servers' bricks would refuse it. */
+/** The servers must know this node: otherwise the other nodes would not find it. */
 const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
 	const known = from.servers.some(server => {
 		const answer = o.answers.get(server.uuid);
@@ -131,11 +132,11 @@ const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undef
 };
 
 const ALONE =
-	'This node is alone in its cluster, so it founds a filesystem of its own. If it is to join a cluster, have it probed there before you use this one: a filesystem that nobody has used gives way.';
+	'This node is alone in its cluster, so it founds a filesystem of its own. It can still join another cluster with `hfs_config join`, as long as nobody has written to this filesystem.';
 
 /** Refused when there is a filesystem, or may be one. A founding that was cut off begins again with the same id. */
 export const planFound = (o: ClusterObservation, {newFilesystemId, found}: FoundRequest): PlanResult => {
-	const refusal = existing(o) ?? (found ? undefined : unasked(o));
+	const refusal = existing(o) ?? (found ? undefined : (unjoined(o) ?? unasked(o)));
 	if (refusal !== undefined) return refusal;
 	const {self, now} = o;
 	const filesystemId = o.state?.filesystemId ?? newFilesystemId;
@@ -149,11 +150,11 @@ export const planFound = (o: ClusterObservation, {newFilesystemId, found}: Found
 			{kind: 'prepareBrick'},
 			{kind: 'startBricks', servers: [], fresh: true},
 			{kind: 'mountMaintenance', need: 'all'},
-			{kind: 'writeSecret'},
 			{kind: 'writeRecord', record: {format: 1, set: to, changedBy: self.uuid, changedAt: now}},
 			{kind: 'writeMarker', marker: {format: 1, filesystemId, ...self, since: to.epoch}},
 			{kind: 'adopt', members: []},
 		],
+		ignoresPeers: found,
 		warnings: [...(o.members?.length === 0 ? [ALONE] : []), ...sizeWarnings(to)],
 	};
 };
@@ -179,6 +180,17 @@ const existing = (o: ClusterObservation): Refusal | undefined => {
 	return undefined;
 };
 
+/** The peer's claim is not authenticated, so `--found` overrides it. */
+const unjoined = (o: ClusterObservation): Refusal | undefined => {
+	const [uuid] = [...o.answers].find(([, answer]) => claimsCluster(answer)) ?? [];
+	if (uuid === undefined) return undefined;
+	return refuse(
+		`${nodeName(o, uuid)} belongs to a cluster that this node has not joined`,
+		'Run `hfs_config token` there and `hfs_config join TOKEN` here, then `hfs_config serve` again. For a separate filesystem: hfs_config serve --found',
+		'HEKAFS_NOT_JOINED',
+	);
+};
+
 /** A node that can't be asked may belong to a filesystem; then the one founded here would be the second. */
 const unasked = (o: ClusterObservation): Refusal | undefined => {
 	const remedy =
@@ -188,7 +200,14 @@ const unasked = (o: ClusterObservation): Refusal | undefined => {
 			'the members of the cluster are not known, and one of them may have a config filesystem',
 			`gluster peer status has to work. ${remedy}`,
 		);
-	const silent = silentMembers(o);
+	const hasAnswered = ({uuid}: Member): boolean => {
+		const answer = o.answers.get(uuid);
+		return answer?.kind === 'report' || (answer?.kind === 'untrusted' && answer.has !== undefined);
+	};
+	const silent = [
+		...o.members.filter(member => !hasAnswered(member)).map(({uuid}) => nodeName(o, uuid)),
+		...(o.unidentified ?? []),
+	];
 	if (silent.length === 0) return undefined;
 	return refuse(
 		`nobody who answers has a config filesystem, but these members can't be asked: ${silent.join(', ')}`,

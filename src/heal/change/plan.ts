@@ -47,7 +47,6 @@ export type Step =
 	| {readonly kind: 'mountMaintenance'; readonly need: 'all' | 'quorum'}
 	/** The servers of the old set decide for the new one: from here on the change only goes forward. */
 	| {readonly kind: 'decide'; readonly servers: readonly NodeUuid[]}
-	| {readonly kind: 'writeSecret'}
 	| {readonly kind: 'writeRecord'; readonly record: SetRecord}
 	| {readonly kind: 'writeMarker'; readonly marker: Marker}
 	| {readonly kind: 'removeMarker'; readonly uuid: NodeUuid}
@@ -90,6 +89,8 @@ export interface Plan {
 	/** The change on which the servers of the old set decide; undefined when the filesystem is founded. */
 	readonly change: SetChange | undefined;
 	readonly steps: readonly Step[];
+	/** With `serve --found`: bootstrapping goes on whatever untrusted peers claim. */
+	readonly ignoresPeers?: boolean;
 	/** Warnings for the operator; the change is made all the same. */
 	readonly warnings: readonly string[];
 }
@@ -160,8 +161,6 @@ export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string 
 			return 'mount the new set beside the old one, not yet for users';
 		case 'decide':
 			return `let the servers of the old set decide for the new one: ${list(step.servers, nameOf)}`;
-		case 'writeSecret':
-			return 'make the secret by which the nodes know each other, unless there is one';
 		case 'writeRecord':
 			return `record epoch ${step.record.set.epoch} with ${list(
 				step.record.set.servers.map(s => s.uuid),
@@ -199,13 +198,14 @@ export const listeners = (o: ClusterObservation): readonly NodeUuid[] =>
 		.filter(([uuid, answer]) => answer.kind === 'report' && uuid !== o.self.uuid)
 		.map(([uuid]) => uuid);
 
-/** The members that did not answer with a report, by name, without those in `except`; peers without a UUID are among them. */
-export const silentMembers = (o: ClusterObservation, except: readonly NodeUuid[] = []): readonly string[] => [
-	...(o.members ?? [])
-		.filter(({uuid}) => !except.includes(uuid) && o.answers.get(uuid)?.kind !== 'report')
-		.map(({uuid}) => nodeName(o, uuid)),
-	...(o.unidentified ?? []),
-];
+/** The members that did not answer with a report, by name, without those in `except`. Peers that have not joined do not count. */
+export const silentMembers = (o: ClusterObservation, except: readonly NodeUuid[] = []): readonly string[] =>
+	(o.members ?? [])
+		.filter(
+			({uuid, joined}) =>
+				joined !== false && !except.includes(uuid) && o.answers.get(uuid)?.kind !== 'report',
+		)
+		.map(({uuid}) => nodeName(o, uuid));
 
 /** Whether every node of the cluster has answered with a report. */
 export const allAnswer = (o: ClusterObservation): boolean =>
@@ -241,7 +241,6 @@ export const allServing = (o: ClusterObservation, servers: readonly Server[]): R
 	for (const server of servers) {
 		const answer = o.answers.get(server.uuid);
 		const isUp = o.up.has(server.uuid);
-		// Each server restarts its brick to admit a new member.
 		if (!isUp && (server.uuid === o.self.uuid || answer?.kind === 'report'))
 			return refuse(
 				`the brick of config server ${serverName(server)} is down`,

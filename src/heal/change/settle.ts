@@ -1,8 +1,7 @@
 /** Ends a change that was cut off or has failed: completes it if the old set has decided for the new one, else undoes it. */
 import {describeError, HekafsError} from '../../errors.ts';
-import {JOURNAL_DIRECTORY} from '../../journal/format.ts';
 import {type SetChange} from '../../membership/change.ts';
-import {hasServer, sameSet, type ServerSet} from '../../membership/server-set.ts';
+import {hasServer, sameSet} from '../../membership/server-set.ts';
 import {
 	afterAccepts,
 	afterPromises,
@@ -11,7 +10,6 @@ import {
 	type Word,
 } from '../../membership/vote.ts';
 import {adopt} from '../adopt.ts';
-import {holdsInitialTreeOnly} from '../initialise.ts';
 import {type Node} from '../node.ts';
 import {planCompletion} from './plan.ts';
 import {dropBrick, startServing, whereKept} from '../serving.ts';
@@ -78,7 +76,6 @@ const complete = async (node: Node, change: SetChange): Promise<void> => {
 		maintenance: undefined,
 		lockedIn: undefined,
 		brickDirectory: undefined,
-		secret: node.ports.stateStore.readSecret(),
 		deferring: new Set(),
 		fenced: true,
 		decided: true,
@@ -153,18 +150,4 @@ export const undoFounding = async (node: Node, brickDirectory: string | undefine
 		node.ports.log(`the founding is undone; ${whereKept(await dropBrick(node, directory))}`);
 	if (node.state !== undefined) node.setState(undefined);
 	return false;
-};
-
-/**
- * Follows another filesystem instead of this node's own, which nobody has used. The brick is put aside afterwards, as that of a retired
- * server. If users' files are found all the same, this node keeps its filesystem and notes that in `Node.holdsFiles`: version 0.1.0 and
- * `hfs_config init --from` write files without a journal.
- * @param set of the other filesystem
- */
-export const giveWay = async (node: Node, set: ServerSet): Promise<void> => {
-	const store = node.current?.store;
-	if (store === undefined) return;
-	const journals = (await store.listAgain(JOURNAL_DIRECTORY)) ?? [];
-	node.holdsFiles = journals.length > 0 || !(await holdsInitialTreeOnly(store));
-	if (!node.holdsFiles) await adopt(node, set);
 };

@@ -1,6 +1,5 @@
 /** The steps of a change of the server set: each does one thing. plan-serve.ts and plan-retire.ts say which run, and in which order. */
-import {randomBytes} from 'node:crypto';
-import {describeError, errorCodeOf, HekafsError} from '../../errors.ts';
+import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasQuorum, sameSet, type ServerSet, setIdOf} from '../../membership/server-set.ts';
@@ -22,7 +21,6 @@ import {
 	MACHINERY,
 	matchMarkers,
 	readChange,
-	readSecret,
 	readStoredSet,
 	removeChange,
 	removeMarker,
@@ -49,7 +47,6 @@ export interface ChangeContext {
 	lockedIn: Store | undefined;
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
-	secret: string | undefined;
 	/** The nodes that follow by themselves, when their turn has come. */
 	readonly deferring: Set<NodeUuid>;
 	/** Whether a server may have recorded the change. From then on the servers have to decide on it; it can't just be given up. */
@@ -87,8 +84,6 @@ export const runStep = async (context: ChangeContext, step: Step): Promise<void>
 			return mountMaintenance(context, step);
 		case 'decide':
 			return decide(context, step);
-		case 'writeSecret':
-			return writeSecret(context, step);
 		case 'writeRecord':
 			return writeRecordOnce(context, step);
 		case 'writeMarker':
@@ -121,7 +116,6 @@ const lock: Executor<'lock'> = async context => {
 		});
 	}
 	context.lockedIn = store;
-	context.secret = await readSecret(store);
 };
 
 /** A change begins only from a healthy state. This is checked again under the lock, since the state may have changed. */
@@ -215,10 +209,9 @@ const TURN_MS = 1000;
  */
 const announce: Executor<'announce'> = async (context, step) => {
 	const {node, to} = context;
-	const secret = secretOf(context);
 	const tell = async (peer: NodeUuid, index: number): Promise<void> => {
 		const turnMs = step.members.length > AT_ONCE ? FIRST_TURN_MS + index * TURN_MS : undefined;
-		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs}, secret);
+		const {defers} = await node.ports.peers.post(peer, {kind: 'announce', set: to, turnMs});
 		if (defers === true) context.deferring.add(peer);
 	};
 	await untilTold(context, [node.ports.overlay.makeReady(), ...step.members.map(tell)]);
@@ -233,11 +226,10 @@ const closeGate: Executor<'closeGate'> = async context => {
 
 /** A node that can't be told, or hangs, is cut off by the fence, and follows when it is back. */
 const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, step) => {
-	const secret = secretOf(context);
 	await untilTold(
 		context,
 		withoutDeferring(context, step.members).map(async peer =>
-			context.node.ports.peers.post(peer, {kind: 'switching', set: context.to}, secret),
+			context.node.ports.peers.post(peer, {kind: 'switching', set: context.to}),
 		),
 	);
 };
@@ -258,7 +250,7 @@ const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 		const answer =
 			server === node.self
 				? await prepareHere(node, change)
-				: await node.ports.peers.ask(server, change, {kind: 'prepare'}, secretOf(context));
+				: await node.ports.peers.ask(server, change, {kind: 'prepare'});
 		if (answer.kind !== 'yes') throw refusalOf(server, answer);
 	};
 	// Waits for all answers: a server that answers late could otherwise prepare after the change was undone.
@@ -292,7 +284,7 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 	const {node, to} = context;
 	const start = async (server: NodeUuid): Promise<void> => {
 		if (server === node.self) await startChanged(node, to);
-		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
+		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'});
 	};
 	// Waits for all answers: a brick must not be started after the change was undone.
 	const results = await Promise.allSettled([
@@ -380,8 +372,7 @@ const blamesAmong = async (
 ): Promise<number> => {
 	const {node} = context;
 	const blames = async (server: NodeUuid): Promise<number> => {
-		if (server !== node.self)
-			return node.ports.peers.blames(server, changeOf(context), among, secretOf(context));
+		if (server !== node.self) return node.ports.peers.blames(server, changeOf(context), among);
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined) throw new Error('BUG: a server without a brick');
 		return node.ports.bricks.blames(directory, among);
@@ -399,7 +390,7 @@ const startHealing = async (
 		servers.map(async server =>
 			server === node.self
 				? startHealingFenced(node, changeOf(context), isDead)
-				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}, secretOf(context)),
+				: node.ports.peers.ask(server, changeOf(context), {kind: 'heal', isDead}),
 		),
 	);
 };
@@ -413,7 +404,7 @@ const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[])
 	await Promise.all(
 		servers.map(async server => {
 			if (server === node.self) await node.withBrick(async () => node.ports.bricks.stopSelfHeal());
-			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'}, secretOf(context));
+			else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'});
 		}),
 	);
 };
@@ -423,9 +414,7 @@ const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
 	const {node, to} = context;
 	await node.ports.bricks.markNew(to, node.self);
 	await Promise.all(
-		step.servers.map(async server =>
-			node.ports.peers.ask(server, changeOf(context), {kind: 'marked'}, secretOf(context)),
-		),
+		step.servers.map(async server => node.ports.peers.ask(server, changeOf(context), {kind: 'marked'})),
 	);
 };
 
@@ -488,9 +477,8 @@ export const askServers = async (
 	question: Ask,
 	servers: readonly NodeUuid[] = change.from.servers.map(s => s.uuid),
 ): Promise<Answers> => {
-	const secret = node.ports.stateStore.readSecret();
 	const ask = async (server: NodeUuid): Promise<Answer> => {
-		if (server !== node.self) return node.ports.peers.ask(server, change, question, secret ?? '');
+		if (server !== node.self) return node.ports.peers.ask(server, change, question);
 		const answer = node.vote(change, question);
 		if (question.kind !== 'promise') await fence(node);
 		return answer;
@@ -506,12 +494,6 @@ export const askServers = async (
 		}),
 	);
 	return answers;
-};
-
-const writeSecret: Executor<'writeSecret'> = async context => {
-	const secret = randomBytes(32).toString('hex');
-	await maintenanceOf(context).store.writeExclusive(MACHINERY.secret, `${secret}\n`, 0o600);
-	context.secret = await readSecret(maintenanceOf(context).store);
 };
 
 /** A completion may come late, so the record of a later change is kept. */
@@ -544,29 +526,12 @@ const adopt: Executor<'adopt'> = async (context, step) => {
  */
 const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[]): Promise<boolean> => {
 	if (members.length === 0) return true;
-	const secret = secretOf(context);
 	const results = await Promise.allSettled(
-		members.map(async peer => context.node.ports.peers.post(peer, {kind: 'adopt', set: context.to}, secret)),
+		members.map(async peer => context.node.ports.peers.post(peer, {kind: 'adopt', set: context.to})),
 	);
-	// A node that has not joined yet has no locks, and mounts the new set first.
-	const late = results.filter(
-		result => result.status === 'rejected' && errorCodeOf(result.reason) !== 'HEKAFS_NOT_JOINED',
-	);
+	const late = results.filter(result => result.status === 'rejected');
 	if (late.length > 0) context.progress(`${late.length} nodes are late; they follow by themselves`);
 	return late.length === 0;
-};
-
-const secretOf = (context: ChangeContext): string => {
-	if (context.secret === undefined) {
-		throw new HekafsError(
-			'HEKAFS_UNAUTHENTICATED',
-			"the cluster's secret can't be read from the config filesystem",
-			{
-				remedy: 'Other nodes accept a change only from one that can read it. Look with: hfs_config status',
-			},
-		);
-	}
-	return context.secret;
 };
 
 const withoutDeferring = ({deferring}: ChangeContext, members: readonly NodeUuid[]): readonly NodeUuid[] =>

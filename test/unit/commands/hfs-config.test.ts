@@ -51,7 +51,7 @@ for (const [health, code] of [
 		t.false(out.includes('\u001B'), 'no colours in a pipe');
 		const json = await run('--socket', node.socketPath, 'status', '--json');
 		t.is(json.code, code);
-		t.like(JSON.parse(json.out), {format: 1, health});
+		t.like(JSON.parse(json.out), {format: 2, health});
 	});
 
 test('heal --wait shows how far it is, and does not wait for a server that is down', async t => {
@@ -278,8 +278,32 @@ test('status --watch shows what has changed, and survives a hekafsd that goes aw
 });
 
 test('a report of another version is not shown as if it were understood', async t => {
-	await using node = await startNode({report: () => ({...REPORT, format: 2 as 1})});
+	await using node = await startNode({report: () => ({...REPORT, format: 3 as 2})});
 	const {code, err} = await run(...at(node), 'status');
 	t.is(code, EXIT.failure);
 	t.regex(err, /status report is not valid: .*unknown format/);
+});
+
+test('token prints the token alone on standard output, and rejects a wrong --ttl', async t => {
+	await using node = await startNode();
+	t.deepEqual(await run(...at(node), 'token', '--ttl', '15m'), {code: EXIT.ok, out: 'hekafs1.x\n', err: ''});
+	for (const ttl of ['0s', '31d', 'soon']) t.is((await run(...at(node), 'token', '--ttl', ttl)).code, EXIT.usage);
+	t.deepEqual(node.calls, [{name: 'token', request: {ttlMs: 900_000}}]);
+});
+
+test('join rejects a mistyped token before it contacts hekafsd', async t => {
+	await using node = await startNode();
+	const {code, err} = await run(...at(node), 'join', 'hekafs1.x');
+	t.is(code, EXIT.usage);
+	t.regex(err, /mistyped[^]*hfs_config token/);
+	t.deepEqual(node.calls, []);
+});
+
+test('members lists role, state and fingerprint; remove takes a name', async t => {
+	await using node = await startNode();
+	const {out} = await run(...at(node), 'members');
+	t.regex(out, /^alpha \(local\) +server +up +(ab){8} +1{8}-/m);
+	t.regex(out, /^gamma +- +not-joined +- /m);
+	t.is((await run(...at(node), 'remove', 'beta')).code, EXIT.ok);
+	t.deepEqual(node.calls, [{name: 'remove', request: {node: NODE_B}}]);
 });

@@ -3,9 +3,11 @@ import {discover, type DiscoverOptions} from '../../../src/discovery/discover.ts
 import {errorMessage, type PeerToAsk} from '../../../src/discovery/peer-http.ts';
 import {HekafsError} from '../../../src/errors.ts';
 import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
+import {credentialsOf, newKey} from '../../support/keys.ts';
 import {answerOf, silent} from '../../support/observations.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
+const credentials = credentialsOf(await newKey());
 const {signal} = new AbortController();
 const xml = (...numbers: readonly number[]): string =>
 	`<cliOutput><opRet>0</opRet><peerStatus>${numbers
@@ -13,6 +15,7 @@ const xml = (...numbers: readonly number[]): string =>
 		.join('')}</peerStatus></cliOutput>`;
 const optionsOf = (stdout: string, ask: (peer: PeerToAsk) => PeerAnswer): DiscoverOptions => ({
 	self: uuidOf(1),
+	credentials,
 	port: 8080,
 	run: async (program, args) => {
 		if (program !== 'gluster' || !args.includes('--xml')) throw new Error('another program');
@@ -62,14 +65,6 @@ test('the more nodes a command asks, the longer each may take; the rounds of the
 	};
 	t.deepEqual([await limitOf(3), await limitOf(50)], [2000, 10_000]);
 	t.is(await limitOf(50, all => new Set(all)), 2000);
-});
-
-test('a node names itself when it asks, so that the answer is short', async t => {
-	const ask: DiscoverOptions['ask'] = async (_peer, {asker}) => {
-		t.is(asker, uuidOf(1));
-		return Promise.resolve(silent);
-	};
-	await discover({...optionsOf(xml(2), () => silent), ask}, {signal});
 });
 
 test('all at once: one that takes its time holds nobody up', async t => {

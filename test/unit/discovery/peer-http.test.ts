@@ -1,35 +1,36 @@
 import {getEventListeners, once} from 'node:events';
-import {createServer, type RequestListener, type Server} from 'node:http';
+import {createServer} from 'node:http';
 import {type AddressInfo, createServer as createTcpServer} from 'node:net';
-import test, {type ExecutionContext} from 'ava';
-import {askAddress, askPeer} from '../../../src/discovery/peer-http.ts';
+import test from 'ava';
+import {askAddress, type AskOptions, askPeer} from '../../../src/discovery/peer-http.ts';
 import {type PeerAnswer} from '../../../src/membership/peer-answer.ts';
-import {reportOf, setOf, uuidOf} from '../../support/sets.ts';
+import {
+	listenAsNodeA,
+	memberCredentials,
+	NODE_A,
+	NODE_B,
+	REPORT,
+	startNode,
+} from '../../support/http-node.ts';
+import {credentialsOf, newKey, NOW, withKey} from '../../support/keys.ts';
+import {reportOf, uuidOf} from '../../support/sets.ts';
 
-const report = reportOf(1, setOf(1, [1, 2]));
+const {b: credentials} = await memberCredentials();
+const report = {...REPORT, keyring: credentials.keyring.digest};
 const json = JSON.stringify(report);
 const {signal} = new AbortController();
 
-const listen = async (t: ExecutionContext, handler: RequestListener): Promise<number> => {
-	const server: Server = createServer(handler).listen(0, '127.0.0.1');
-	await once(server, 'listening');
-	t.teardown(() => {
-		server.closeAllConnections();
-		server.close();
-	});
-	return (server.address() as AddressInfo).port;
-};
-const ask = async (
-	port: number,
-	options: {timeoutMs?: number; maxBytes?: number} = {},
-): Promise<PeerAnswer> =>
-	askAddress({uuid: uuidOf(1), address: '127.0.0.1', port}, {signal, timeoutMs: 30_000, ...options});
+const ask = async (port: number, options: Partial<AskOptions> = {}): Promise<PeerAnswer> =>
+	askAddress(
+		{uuid: NODE_A, address: '127.0.0.1', port},
+		{credentials, signal, timeoutMs: 30_000, ...options},
+	);
 const problem = (answer: PeerAnswer): string =>
 	answer.kind === 'report' ? 'report' : `${answer.kind}: ${answer.problem}`;
 
 test('a report', async t => {
-	const port = await listen(t, (request, response) => {
-		t.is(request.url, '/v1/status');
+	const port = await listenAsNodeA(t, (request, response) => {
+		t.is(request.url, '/v1/peer/status');
 		response.end(json);
 	});
 	const answer = await ask(port);
@@ -38,15 +39,18 @@ test('a report', async t => {
 
 test('a question leaves nothing at a signal that lives for months', async t => {
 	const lasting = new AbortController().signal;
-	const port = await listen(t, (_request, response) => response.end(json));
-	await askAddress({uuid: uuidOf(1), address: '127.0.0.1', port}, {signal: lasting});
+	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
+	await askAddress({uuid: NODE_A, address: '127.0.0.1', port}, {credentials, signal: lasting});
 	t.deepEqual(getEventListeners(lasting, 'abort'), []);
 	// Where Node keeps the signals that AbortSignal.any has derived.
 	const derived = Object.getOwnPropertySymbols(lasting).filter(symbol =>
 		/dependant/i.test(symbol.description ?? ''),
 	);
 	t.deepEqual(derived, []);
-	const gone = await askAddress({uuid: uuidOf(1), address: '127.0.0.1', port}, {signal: AbortSignal.abort()});
+	const gone = await askAddress(
+		{uuid: NODE_A, address: '127.0.0.1', port},
+		{credentials, signal: AbortSignal.abort()},
+	);
 	t.is(gone.kind, 'silent');
 });
 
@@ -56,44 +60,44 @@ test('nobody listens: silent', async t => {
 	const {port} = server.address() as AddressInfo;
 	server.close();
 	await once(server, 'close');
-	t.regex(problem(await ask(port)), /^silent: http:\/\/127.0.0.1:\d+\/v1\/status: .*ECONNREFUSED/);
+	t.regex(problem(await ask(port)), /^silent: 127.0.0.1:\d+: .*ECONNREFUSED/);
 });
 
 test('a name that does not resolve: silent', async t => {
 	const answer = await askAddress(
-		{uuid: uuidOf(1), address: 'no.such.invalid', port: 80},
-		{signal, timeoutMs: 5000},
+		{uuid: NODE_A, address: 'no.such.invalid', port: 80},
+		{credentials, signal, timeoutMs: 5000},
 	);
 	t.is(answer.kind, 'silent');
 });
 
 test('accepts and says nothing: silent after its time', async t => {
-	const port = await listen(t, () => undefined);
+	const port = await listenAsNodeA(t, () => undefined);
 	const start = performance.now();
 	t.regex(problem(await ask(port, {timeoutMs: 300})), /^silent: .*no whole answer within 300 ms/);
 	t.true(performance.now() - start < 10_000);
 });
 
-test('begins and never ends: invalid after its time', async t => {
-	const port = await listen(t, (_request, response) => {
+test('begins and never ends: silent after its time', async t => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		response.write('{');
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^invalid: .*no whole answer within 1500 ms/);
+	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no whole answer within 1500 ms/);
 });
 
-test('a drop at a time: invalid after its time', async t => {
-	const port = await listen(t, (_request, response) => {
+test('a drop at a time: silent after its time', async t => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		const timer = setInterval(() => response.write(' '), 10);
 		response.on('close', () => clearInterval(timer));
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^invalid: .*no whole answer/);
+	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no whole answer/);
 });
 
 test('an endless answer is cut off at the limit, and the connection with it', async t => {
 	let sent = 0;
 	let closed: () => void;
 	const done = new Promise<void>(resolve => (closed = resolve));
-	const port = await listen(t, (_request, response) => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		const more = (): void => {
 			while (!response.destroyed && response.write('x'.repeat(65_536))) sent += 65_536;
 		};
@@ -112,7 +116,7 @@ test('an endless answer is cut off at the limit, and the connection with it', as
 test('garbage, another status, a redirect, an empty answer: invalid', async t => {
 	let body: string | Buffer = 'hello';
 	let status = 200;
-	const port = await listen(t, (_request, response) => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(status, {location: '/v1/status'}).end(body);
 	});
 	t.regex(problem(await ask(port)), /^invalid: .*not JSON/);
@@ -136,45 +140,103 @@ test('not HTTP at all', async t => {
 });
 
 test('another node’s report: invalid', async t => {
-	const port = await listen(t, (_request, response) => response.end(JSON.stringify(reportOf(2, null))));
-	t.regex(problem(await ask(port)), /^invalid: .*it is node 00000002-.*, not 00000001-/);
+	const port = await listenAsNodeA(t, (_request, response) =>
+		response.end(JSON.stringify(reportOf(2, null))),
+	);
+	t.regex(problem(await ask(port)), /^invalid: .*it reports as node 00000002-.*, not 11111111-/);
 });
 
 test('several addresses: the first report wins, a wrong answer beats silence', async t => {
-	const port = await listen(t, (_request, response) => response.end(json));
-	const peer = {uuid: uuidOf(1), port};
-	t.like(await askPeer({...peer, addresses: ['127.9.9.9', '127.0.0.1']}, {signal}), {
+	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
+	const peer = {uuid: NODE_A, port};
+	t.like(await askPeer({...peer, addresses: ['127.9.9.9', '127.0.0.1']}, {credentials, signal}), {
 		kind: 'report',
 		address: '127.0.0.1',
 	});
 	const other = await askPeer(
-		{uuid: uuidOf(2), port, addresses: ['127.9.9.9', '127.0.0.1', '127.9.9.8']},
-		{signal},
+		{uuid: NODE_B, port, addresses: ['127.9.9.9', '127.0.0.1', '127.9.9.8']},
+		{credentials, signal},
 	);
 	t.like(other, {kind: 'invalid', address: '127.0.0.1'});
-	t.like(await askPeer({...peer, addresses: []}, {signal}), {kind: 'silent', problem: 'it has no address'});
+	t.like(await askPeer({...peer, addresses: []}, {credentials, signal}), {
+		kind: 'silent',
+		problem: 'it has no address',
+	});
 });
 
 test('an address that hangs leaves time for the next', async t => {
 	let hang = true;
-	const port = await listen(t, (_request, response) => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		if (!hang) response.end(json);
 		hang = false;
 	});
 	const answer = await askPeer(
-		{uuid: uuidOf(1), port, addresses: ['127.0.0.1', '127.0.0.1']},
-		{signal, timeoutMs: 4000},
+		{uuid: NODE_A, port, addresses: ['127.0.0.1', '127.0.0.1']},
+		{credentials, signal, timeoutMs: 4000},
 	);
 	t.is(answer.kind, 'report');
 });
 
 test('aborted: silent, at once', async t => {
-	const port = await listen(t, () => undefined);
+	const port = await listenAsNodeA(t, () => undefined);
 	const controller = new AbortController();
 	const asking = askPeer(
-		{uuid: uuidOf(1), port, addresses: ['127.0.0.1', '127.0.0.1']},
-		{signal: controller.signal, timeoutMs: 60_000},
+		{uuid: NODE_A, port, addresses: ['127.0.0.1', '127.0.0.1']},
+		{credentials, signal: controller.signal, timeoutMs: 60_000},
 	);
 	controller.abort(new Error('stopping'));
 	t.regex(problem(await asking), /^silent: .*stopping/);
+});
+
+test('a report in clear text, as version 0.2 sends it, is not accepted', async t => {
+	const server = createServer((_request, response) => response.end(json)).listen(0, '127.0.0.1');
+	await once(server, 'listening');
+	t.teardown(() => server.close());
+	t.regex(problem(await ask((server.address() as AddressInfo).port)), /^untrusted: .*does not use TLS.*0\.2/);
+});
+
+test('a report from an unlisted key is not accepted, although that node trusts this one', async t => {
+	const key = await newKey();
+	// Its own replica lists its key, under a signature that this node cannot verify.
+	const forged = withKey(credentials.keyring, NODE_A, key, key);
+	await using node = await startNode({credentials: credentialsOf(key, forged)});
+	t.like(await ask(node.port, {credentials: (await memberCredentials()).b}), {
+		kind: 'untrusted',
+		has: 'keyring',
+	});
+});
+
+test('a member at the address of another one is named', async t => {
+	await using node = await startNode();
+	const answer = await askAddress(
+		{uuid: NODE_B, address: '127.0.0.1', port: node.port},
+		{credentials, signal, timeoutMs: 30_000},
+	);
+	t.like(answer, {kind: 'invalid', other: NODE_A});
+});
+
+test('a node that missed a rotation learns the new key, and gets the report at once', async t => {
+	const {a, b} = await memberCredentials();
+	const next = await newKey();
+	const rotated = withKey(a.keyring, NODE_A, next, a.key).revoke(a.key.fingerprint, 'replaced', next, NOW);
+	await using node = await startNode({credentials: credentialsOf(next, rotated)});
+	t.is((await ask(node.port, {credentials: b})).kind, 'report');
+	t.is(b.keyring.digest, rotated.digest);
+});
+
+test('a new member introduces itself to a node that missed its join', async t => {
+	const {a, b} = await memberCredentials();
+	const key = await newKey();
+	await using node = await startNode({credentials: a});
+	const newcomer = credentialsOf(key, withKey(b.keyring, uuidOf(3), key, b.key));
+	t.is((await ask(node.port, {credentials: newcomer})).kind, 'report');
+	t.is(a.keyring.ownerOf(key.fingerprint), uuidOf(3));
+});
+
+test('a removed node gets no report, but learns of its removal', async t => {
+	const {a, b} = await memberCredentials();
+	a.keyring = a.keyring.revoke(b.key.fingerprint, 'removed', a.key, NOW);
+	await using node = await startNode({credentials: a});
+	t.is((await ask(node.port, {credentials: b})).kind, 'untrusted');
+	t.is(b.keyring.find(b.key.fingerprint)?.revocation?.cause, 'removed');
 });

@@ -34,13 +34,6 @@ test('one peer, and two of which one is disconnected and has several names', t =
 	});
 });
 
-test('a peer that rejects this node', t => {
-	const rejected = peer(2).replace('Peer in Cluster', 'Peer Rejected');
-	t.like(parse(wrap(`<peerStatus>${rejected}</peerStatus>`)), {
-		members: [{uuid: uuidOf(2), connected: true, rejects: true}],
-	});
-});
-
 test('glusterd is down: exit code 1 and plain text, although --xml was asked for', t => {
 	const text = 'Connection failed. Please check if gluster daemon is operational.\n';
 	t.is(problem(parse(text, 1)), `gluster peer status: ${text.trim()}`);

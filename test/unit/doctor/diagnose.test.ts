@@ -323,7 +323,6 @@ test('every other reason has a remedy of its own; those that pass are said', t =
 	t.regex(only(saying(reasonFor.noMembers())).remedy.text, /gluster peer probe/);
 	t.is(commands(reasonFor.healsPending(3)), 'hfs_config heal');
 	t.is(commands(reasonFor.mountFailed('x')), 'hfs_config remount');
-	t.regex(commands(reasonFor.notAdmitted())!, /^gluster peer probe /);
 	t.is(commands(reasonFor.brickLost('x')), 'hfs_config serve --rebuild');
 	t.regex(commands(reasonFor.brickFull('/srv/b'))!, /^du .*df --output=target -- \/srv\/b /);
 	t.is(commands(reasonFor.markersUnreadable('x')), 'hfs_config verify');

@@ -184,7 +184,7 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 
 test('a node that was detached while it was off is told so, and where it is probed', t => {
 	const report = seen(reportOf({node: {uuid: NODE_B, hostname: 'beta'}, members: []}));
-	const failed = {report: seen(reportOf({}, reasonFor.notAdmitted()))};
+	const failed = {report: seen(reportOf({}, reasonFor.mountFailed('glusterfs ended')))};
 	const {code, subject, text, remedy} = only({...failed, members: seen([{...BETA, report}, GAMMA])});
 	t.deepEqual([code, subject, remedy.on], ['not-a-member', NODE_A, 'beta']);
 	t.is(remedy.command, 'gluster peer probe alpha');

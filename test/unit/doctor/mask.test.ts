@@ -12,14 +12,13 @@ import {repairFailed} from '../../../src/repair/split-brain-repair.ts';
 import {rejectionText} from '../../../src/plugins/validators.ts';
 
 const OPTIONS: MaskOptions = {
-	secrets: ['the-secret'],
 	shown: ['/run/hekafs', '/var/lib/hekafs', '/var/log/hekafs'],
 	trees: ['/etc/hekafs', '/var/lib/hekafs/bricks/0123456789abcdef', '/run/hekafs/gen'],
 };
 const HEX = '0123456789abcdef'.repeat(4);
 
 const SECRETS: ReadonlyArray<readonly [string, string]> = [
-	['x the-secret y', 'x ‹secret› y'],
+	['x hekafs1.ab-c_d y', 'x ‹secret› y'],
 	[`key ${HEX}.`, 'key ‹secret›.'],
 	['password = hunter2, more', 'password = ‹secret›, more'],
 	['"api_key": "abc"', '"api_key": "‹secret›"'],
@@ -36,7 +35,7 @@ const SECRETS: ReadonlyArray<readonly [string, string]> = [
 ];
 for (const [text, masked] of SECRETS)
 	test(`secrets: ${text.slice(0, 30)}`, t => {
-		t.is(maskSecrets(text, OPTIONS), masked);
+		t.is(maskSecrets(text), masked);
 	});
 
 const LINES: ReadonlyArray<readonly [string, string]> = [

@@ -4,21 +4,22 @@ import {everybody, seeMembers, type MemberQuery} from '../../../src/doctor/obser
 import {listeningPorts, tryPorts, withReach} from '../../../src/doctor/observe-network.ts';
 import {HEALTHY, reportOf, seen} from '../../support/doctor-seen.ts';
 import {
+	memberCredentials,
 	NODE_A,
 	NODE_B,
 	NODE_C,
 	recordingPeers,
-	SECRET,
 	SET,
 	startNode,
 	type HttpNode,
 } from '../../support/http-node.ts';
 
+const {b: credentials} = await memberCredentials();
 const asking = (node: HttpNode, changes: Partial<MemberQuery> = {}): MemberQuery => ({
 	self: NODE_B,
 	set: null,
 	peerPort: node.port,
-	secret: SECRET,
+	credentials,
 	ownPorts: [8080],
 	signal: new AbortController().signal,
 	...changes,
@@ -43,15 +44,13 @@ test('a member whose clock is an hour ahead, as its report tells it', async t =>
 	);
 });
 
-test('a member is asked whether it reaches this node, signed; without the secret it is not', async t => {
+test('a member is asked whether it reaches this node, unless this node has no key', async t => {
 	await using node = await startNode();
 	const [asked] = await seeMembers([MEMBER], asking(node));
 	t.is(asked!.reach.kind, 'seen');
 	t.deepEqual(node.calls, [{name: 'reach', request: {from: NODE_B, ports: [8080]}}]);
-	const [without] = await seeMembers([MEMBER], asking(node, {secret: undefined}));
-	t.regex(without!.reach.kind === 'unseen' ? without!.reach.problem : '', /no secret of the cluster/);
-	const [wrong] = await seeMembers([MEMBER], asking(node, {secret: SECRET.replaceAll('0', '1')}));
-	t.regex(wrong!.reach.kind === 'unseen' ? wrong!.reach.problem : '', /signature does not match/);
+	const [without] = await seeMembers([MEMBER], asking(node, {credentials: undefined}));
+	t.is(without!.reach.kind, 'unseen');
 	t.is(node.calls.length, 1);
 });
 

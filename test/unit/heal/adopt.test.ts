@@ -49,8 +49,6 @@ const race = async (
 		stateStore: {
 			read: () => undefined,
 			write: () => undefined,
-			readSecret: () => undefined,
-			writeSecret: () => undefined,
 		},
 		mounts: {
 			mount: async () => Promise.resolve(mountAt(++mounted, clock.now() + times.fresh)),
@@ -122,7 +120,7 @@ test('a node without a brick follows though its disk is full, once, and leaves n
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
 	};
 	const {machine, node, gate, mounts} = await followerOf(daemon => {
-		Object.assign(daemon.node.ports.stateStore, {write: full, writeSecret: full});
+		Object.assign(daemon.node.ports.stateStore, {write: full});
 	});
 	t.is(gate.state, 'open');
 	t.is(node.state!.set.servers.length, 2);

@@ -24,7 +24,7 @@ const clusterOf = () => {
 	};
 	const nodes = NUMBERS.map((n): {readonly all: AllReady; readonly handler: PeerHandler} => {
 		const overlay = {keepLocks: async () => Promise.resolve(!state.withoutLocks.has(n))};
-		const ports = {overlay, peers: {post}, stateStore: {readSecret: () => 'secret'}};
+		const ports = {overlay, peers: {post}};
 		// A cast, because a real Node needs some forty ports and fields; AllReady and `locks` read only these.
 		const node = {self: uuidOf(n), changing: false, ports} as unknown as Node;
 		const members = NUMBERS.map(each => ({

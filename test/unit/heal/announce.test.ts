@@ -25,7 +25,7 @@ test('this node and the others are ready before the next step; one that hangs is
 		peer === uuidOf(2) ? member.announce({set, reason: ''}) : new Promise(() => undefined);
 	const node = nodeOf(1, {now: clock.now, after: clock.after, peers: {post}});
 	// The cast: of a change's context the step reads only this.
-	const context = {node, to: setOf(2, [1, 2]), secret: 'secret'} as unknown as ChangeContext;
+	const context = {node, to: setOf(2, [1, 2])} as unknown as ChangeContext;
 	const announce = async (...members: number[]): Promise<number> => {
 		const startMs = clock.now();
 		await clock.settled(runStep(context, {kind: 'announce', members: members.map(uuidOf)}), 60_000);
@@ -45,7 +45,6 @@ test('writers wait 5 s at most for a node that hangs when it is told of the chan
 	const context = {
 		node,
 		to: setOf(2, [1, 2]),
-		secret: 'secret',
 		deferring: new Set(),
 	} as unknown as ChangeContext;
 	const startMs = clock.now();

@@ -42,7 +42,6 @@ const facts = (over: Partial<CorrectionFacts>): CorrectionFacts => ({
 	selfHealRunning: true,
 	orphaned: false,
 	newestKnown: SET,
-	givesWayTo: undefined,
 	mounted: SET,
 	mountAlive: true,
 	silentForMs: 0,

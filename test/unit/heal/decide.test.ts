@@ -38,7 +38,6 @@ const facts = (over: Partial<Facts>): Facts => ({
 	blocking: [],
 	problems: [],
 	hints: [],
-	detached: false,
 	bricksDown: new Map(),
 	notMounted: reasonFor.starting(),
 	mounting: false,
@@ -164,9 +163,10 @@ test('a server that says why its brick is down is quoted, with and without quoru
 	}
 });
 
-test('a node that was detached says that, not what its mount says', t => {
-	const look = {kind: 'failed', set: SET, reachable: new Set<never>(), problem: 'ENOTCONN'} as const;
-	const problems = [reasonFor.mountFailed('glusterfs ended')];
-	const {reasons} = decide(facts({look, problems, detached: true}));
-	t.deepEqual(reasons, [reasonFor.notAdmitted()]);
+test('an untrusted peer is named only while a server is down', t => {
+	const hints = [reasonFor.peerUntrusted('h3', 'it does not use TLS')];
+	const codes = (up: readonly number[]) =>
+		decide(facts({look: seen(up), hints})).reasons.map(({code}) => code);
+	t.deepEqual(codes([1, 2]), ['server-down', 'peer-untrusted']);
+	t.deepEqual(codes([1, 2, 3]), []);
 });

@@ -38,7 +38,6 @@ test('found: the first server, nobody else has one', t => {
 		'prepareBrick',
 		'startBricks',
 		'mountMaintenance',
-		'writeSecret',
 		'writeRecord',
 		'writeMarker',
 		'adopt',

@@ -60,7 +60,7 @@ test('a server whose whole state directory is on a dead disk can leave', async t
 	const write = (): never => {
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
 	};
-	Object.assign(stateStore, {write, writeSecret: write});
+	Object.assign(stateStore, {write});
 	machine.directories.delete(old);
 	machine.brick = undefined;
 	await run.pass(5000);

@@ -1,25 +1,13 @@
-/** What postSigned makes of peers that are away, slow, hostile or something else. */
-import {createServer, type RequestListener} from 'node:http';
+/** How PeerClient handles peers that are down, slow, malformed or not who they should be. */
+import {createServer} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import test, {type ExecutionContext} from 'ava';
-import {type PostOptions, postSigned} from '../../../src/http/peer-client.ts';
 import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
-import {NODE_A, SECRET, SET, startNode} from '../../support/http-node.ts';
+import {clientOf, listenAsNodeA, NODE_A, NODE_B, SET, startNode} from '../../support/http-node.ts';
 import {HekafsError} from '../../../src/errors.ts';
 
-const OPTIONS: PostOptions = {secret: SECRET, to: NODE_A, timeoutMs: 2000};
-const post = async (port: number, changes: Partial<PostOptions> = {}): Promise<unknown> =>
-	await postSigned('127.0.0.1', port, PEER_PATHS.adopt, {set: SET, reason: 'x'}, {...OPTIONS, ...changes});
-
-const listen = async (t: ExecutionContext, listener: RequestListener): Promise<number> => {
-	const server = createServer(listener).listen(0, '127.0.0.1');
-	await new Promise(resolve => server.once('listening', resolve));
-	t.teardown(() => {
-		server.close();
-		server.closeAllConnections();
-	});
-	return (server.address() as AddressInfo).port;
-};
+const post = async (port: number, {timeoutMs = 30_000} = {}): Promise<unknown> =>
+	(await clientOf(port)).send(NODE_A, PEER_PATHS.adopt, {set: SET, reason: 'x'}, timeoutMs);
 
 const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void): Promise<number> => {
 	const sockets: Socket[] = [];
@@ -57,7 +45,7 @@ test('a silent peer: unreachable after the time-out', async t => {
 });
 
 test('a peer that answers byte by byte: the time-out counts for the whole', async t => {
-	const port = await listen(t, (_request, response) => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(200);
 		const drip = setInterval(() => response.write('x'), 20);
 		response.on('close', () => clearInterval(drip));
@@ -65,15 +53,18 @@ test('a peer that answers byte by byte: the time-out counts for the whole', asyn
 	await t.throwsAsync(post(port, {timeoutMs: 300}), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
-test("the caller's signal ends it with the caller's reason", async t => {
-	const port = await listenRaw(t, () => undefined);
-	const stop = new AbortController();
-	setTimeout(() => stop.abort(new Error('the epoch has changed')), 50);
-	await t.throwsAsync(post(port, {signal: stop.signal}), {message: 'the epoch has changed'});
+test('nothing is sent to a server that holds the key of another node', async t => {
+	let requests = 0;
+	const port = await listenAsNodeA(t, (_request, response) => response.end(`{"n": ${++requests}}`));
+	const client = await clientOf(port);
+	await t.throwsAsync(client.send(NODE_B, PEER_PATHS.adopt, {}, 30_000), {
+		message: /does not hold a valid key/,
+	});
+	t.deepEqual(await client.send(NODE_A, PEER_PATHS.adopt, {}, 30_000), {n: 1});
 });
 
 test('a huge answer is cut off', async t => {
-	const port = await listen(t, (_request, response) => {
+	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(200);
 		const more = (): void => {
 			while (!response.destroyed && response.write('x'.repeat(65_536)));
@@ -85,13 +76,11 @@ test('a huge answer is cut off', async t => {
 });
 
 test('another program on that port is told apart', async t => {
-	const page = await listen(t, (_request, response) => response.end('<html>'));
+	const page = await listenAsNodeA(t, (_request, response) => response.end('<html>'));
 	await t.throwsAsync(post(page), {code: 'HEKAFS_PEER_INVALID', message: /not JSON/});
-	const json = await listen(t, (_request, response) => response.end('{}'));
-	await t.throwsAsync(post(json), {code: 'HEKAFS_PEER_INVALID', message: /did not sign its answer/});
-	const list = await listen(t, (_request, response) => response.end('[]'));
+	const list = await listenAsNodeA(t, (_request, response) => response.end('[]'));
 	await t.throwsAsync(post(list), {code: 'HEKAFS_PEER_INVALID'});
-	const error = await listen(t, (_request, response) => {
+	const error = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(500);
 		response.end('{"code":"HEKAFS_SOMETHING","message":"x"}');
 	});
@@ -113,6 +102,6 @@ test("a peer's own error arrives with code, message and remedy, made printable",
 		},
 	});
 	const error = await t.throwsAsync(post(node.port), {instanceOf: HekafsError, code: 'HEKAFS_BUSY'});
-	t.is(error.message, `node ${NODE_A} at 127.0.0.1:${node.port}: a change is  [31munder way`);
+	t.is(error.message, `127.0.0.1:${node.port}: a change is  [31munder way`);
 	t.is(error.remedy, 'Wait.');
 });

@@ -2,10 +2,12 @@
 import {connect, type Socket} from 'node:net';
 import {text} from 'node:stream/consumers';
 import test from 'ava';
-import {startNode} from '../../support/http-node.ts';
+import {PEER_PATHS} from '../../../src/http/peer-requests.ts';
+import {clientOf, NODE_A, startNode} from '../../support/http-node.ts';
 
 const SLOW = 300;
-const MEMBER = '127.0.0.2';
+const MEMBER = '127.0.0.1';
+const STRANGER = '127.0.0.2';
 
 /** Connects and sends the first part of a request. */
 const begin = async (port: number, from: string): Promise<Socket> =>
@@ -22,12 +24,13 @@ const end = async (socket: Socket): Promise<string> => {
 };
 
 test('300 clients that never end their headers keep neither members nor others from being answered', async t => {
-	await using node = await startNode({members: () => new Set([MEMBER])});
+	await using node = await startNode();
+	await (await clientOf(node.port)).send(NODE_A, PEER_PATHS.status, {}, 30_000);
 	const early = await begin(node.port, MEMBER);
 	const slow: Socket[] = [];
-	for (let i = 0; i < SLOW; i++) slow.push(await begin(node.port, '127.0.0.1'));
+	for (let i = 0; i < SLOW; i++) slow.push(await begin(node.port, STRANGER));
 	try {
-		for (const from of [MEMBER, '127.0.0.1'])
+		for (const from of [MEMBER, STRANGER])
 			t.regex(await end(await begin(node.port, from)), /^HTTP\/1\.1 200 /, from);
 		t.regex(await end(early), /^HTTP\/1\.1 200 /, 'a member that was there before them');
 		t.regex(await end(slow.at(-1)!), /^HTTP\/1\.1 200 /, 'the newest of them ends its headers after all');

@@ -1,34 +1,42 @@
 /** The server over TCP and its socket: what it answers, to whom, and that hostile senders can't hurt it. */
-import {createServer} from 'node:http';
+import {once} from 'node:events';
+import {createServer, type IncomingMessage} from 'node:http';
+import {request} from 'node:https';
 import {connect} from 'node:net';
 import {mkdir, mkdtemp, readdir, rm, stat, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
+import {text as readText} from 'node:stream/consumers';
+import {connect as connectTls} from 'node:tls';
 import test from 'ava';
-import {askAddress} from '../../../src/discovery/peer-http.ts';
 import {HekafsError} from '../../../src/errors.ts';
-import {peerPort, postSigned} from '../../../src/http/peer-client.ts';
+import {peerPort} from '../../../src/http/peer-client.ts';
 import {parseAnswer, parseBlames, PEER_PATHS} from '../../../src/http/peer-requests.ts';
+import {type Credentials} from '../../../src/keys/key-store.ts';
 import {nextEpoch} from '../../../src/membership/ids.ts';
 import {sentinelTexts} from '../../../src/membership/report-text.ts';
 import {parseReport, type StatusReport} from '../../../src/membership/report.ts';
 import {makeServerSet} from '../../../src/membership/server-set.ts';
 import {queryControl} from '../../../src/http/control-client.ts';
-import {signRequest} from '../../../src/http/sign.ts';
 import {
+	clientOf,
 	FILESYSTEM,
+	memberCredentials,
 	NODE_A,
 	NODE_B,
 	rawExchange,
 	REPORT,
-	SECRET,
 	SET,
 	startNode,
 	type HttpNode,
 } from '../../support/http-node.ts';
+import {waitFor} from '../../../native-tests/support/wait-for.ts';
+import {credentialsOf, newKey, NOW} from '../../support/keys.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 const url = (node: HttpNode, path: string): string => `http://127.0.0.1:${node.port}${path}`;
+const send = async (node: HttpNode, path: string, body: unknown = {}, credentials?: Credentials) =>
+	(await clientOf(node.port, credentials)).send(NODE_A, path, body as object, 30_000);
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
 
 test('GET /v1/status answers the report, readable and ended by a newline', async t => {
@@ -44,20 +52,17 @@ test('GET /v1/status answers the report, readable and ended by a newline', async
 });
 
 test('a node that asks is told of one member, however many there are', async t => {
-	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
+	const members = [uuidOf(2), NODE_B, uuidOf(4)].map(uuid => ({uuid, addresses: ['h'], connected: true}));
 	await using node = await startNode({report: () => ({...REPORT, members})});
-	const peer = {uuid: REPORT.node.uuid, address: '127.0.0.1', port: node.port};
-	const {signal} = new AbortController();
-	t.like(await askAddress(peer, {asker: uuidOf(3), timeoutMs: 30_000, signal}), {
-		report: {members: [members[1]]},
-	});
+	t.deepEqual((await send(node, PEER_PATHS.status))['members'], [members[1]]);
 });
 
 test('monitoring counts as a watcher of the node, another node does not', async t => {
 	let watched = 0;
 	await using node = await startNode({onWatched: () => watched++});
-	const counts = [];
-	for (const path of [`/v1/status?member=${NODE_B}`, '/v1/status', '/metrics']) {
+	await send(node, PEER_PATHS.status);
+	const counts = [watched];
+	for (const path of ['/v1/status', '/metrics']) {
 		await (await fetch(url(node, path))).text();
 		counts.push(watched);
 	}
@@ -66,11 +71,7 @@ test('monitoring counts as a watcher of the node, another node does not', async 
 
 test('a question for the locks of all nodes arrives as one', async t => {
 	await using node = await startNode();
-	await peerPort(() => ['127.0.0.1'], node.port, NODE_B).post(
-		NODE_A,
-		{kind: 'locks', set: SET, forAll: true},
-		SECRET,
-	);
+	await peerPort(await clientOf(node.port), NODE_B).post(NODE_A, {kind: 'locks', set: SET, forAll: true});
 	t.like(node.calls[0], {name: 'locks', request: {forAll: true}});
 });
 
@@ -138,9 +139,23 @@ test('who sends the next request before he has the answer is cut off', async t =
 
 test('control paths do not exist on TCP', async t => {
 	await using node = await startNode();
-	for (const path of ['serve', 'retire', 'init', 'heal', 'verify', 'remount', 'reload'])
+	for (const path of [
+		'serve',
+		'retire',
+		'init',
+		'heal',
+		'verify',
+		'remount',
+		'reload',
+		'token',
+		'join',
+		'remove',
+		'rotate-key',
+	])
 		t.is((await fetch(url(node, `/v1/${path}`), {method: 'POST', body: '{}'})).status, 404, path);
-	for (const path of ['plan', 'volfile']) t.is((await fetch(url(node, `/v1/${path}`))).status, 404, path);
+	for (const path of ['plan', 'volfile', 'members'])
+		t.is((await fetch(url(node, `/v1/${path}`))).status, 404, path);
+	await t.throwsAsync(send(node, '/v1/token'), {message: /there is nothing at/}, 'nor for a member');
 	t.deepEqual(node.calls, []);
 });
 
@@ -159,21 +174,19 @@ test('a failing report gives 500 and the server goes on', async t => {
 	t.true(await stillAlive(node));
 });
 
-test('signed requests reach their handlers with a parsed set', async t => {
+test('authenticated requests reach their handlers with a parsed set, and the sender that the key names', async t => {
 	await using node = await startNode();
-	const options = {secret: SECRET, to: NODE_A, timeoutMs: 5000};
 	for (const path of [PEER_PATHS.switching, PEER_PATHS.adopt]) {
-		const body = {set: SET, reason: 'a test\n\u001b[31m'};
-		const reply = await postSigned('127.0.0.1', node.port, path, body, options);
+		const body = {set: SET, from: NODE_A, reason: 'a test\n\u001b[31m'};
+		const reply = await send(node, path, body);
 		t.deepEqual(reply, {done: path.slice('/v1/peer/'.length)});
 	}
 	t.is(node.calls.length, 2);
-	for (const call of node.calls) t.deepEqual(call.request, {set: SET, reason: 'a test  [31m'});
+	for (const call of node.calls) t.deepEqual(call.request, {set: SET, reason: 'a test  [31m', from: NODE_B});
 });
 
 test('a question about a change reaches its handler parsed, and its answer comes back', async t => {
 	await using node = await startNode();
-	const options = {secret: SECRET, to: NODE_A, timeoutMs: 5000};
 	const to = makeServerSet(FILESYSTEM, nextEpoch(SET.epoch), SET.servers.slice(0, 1), 7);
 	const change = {
 		format: 1,
@@ -186,7 +199,7 @@ test('a question about a change reaches its handler parsed, and its answer comes
 		forced: false,
 	};
 	const post = async (question: unknown) =>
-		postSigned('127.0.0.1', node.port, PEER_PATHS.change, {change, question, reason: 'a test'}, options);
+		send(node, PEER_PATHS.change, {change, question, reason: 'a test'});
 	for (const question of [
 		{kind: 'prepare'},
 		{kind: 'promise', ballot: 33},
@@ -215,55 +228,55 @@ test('a question about a change reaches its handler parsed, and its answer comes
 	t.throws(() => parseBlames({kind: 'yes', accepted: null}), {code: 'HEKAFS_PEER_INVALID'});
 });
 
-test('unsigned requests and wrong secrets get 401 and reach nobody', async t => {
+const MEMBERS_ONLY = Object.values(PEER_PATHS).filter(
+	path => path !== PEER_PATHS.keyring && path !== PEER_PATHS.join,
+);
+
+test('requests between nodes do not exist in clear text', async t => {
 	await using node = await startNode();
-	const unsigned = await fetch(url(node, PEER_PATHS.adopt), {
-		method: 'POST',
-		body: JSON.stringify({set: SET, reason: 'x'}),
-	});
-	t.is(unsigned.status, 401);
-	t.deepEqual(await unsigned.json(), {
-		code: 'HEKAFS_UNAUTHENTICATED',
-		message: 'the request is not signed',
-		remedy: 'Only nodes that share the secret of the config filesystem may ask this.',
-	});
-	const options = {to: NODE_A, timeoutMs: 5000};
-	const body = {set: SET, reason: 'x'};
-	await t.throwsAsync(
-		postSigned('127.0.0.1', node.port, PEER_PATHS.adopt, body, {...options, secret: 'ff'.repeat(32)}),
-		{code: 'HEKAFS_UNAUTHENTICATED'},
-	);
-	await t.throwsAsync(
-		postSigned('127.0.0.1', node.port, PEER_PATHS.adopt, body, {...options, secret: SECRET, to: NODE_B}),
-		{code: 'HEKAFS_UNAUTHENTICATED'},
-	);
+	const body = JSON.stringify({set: SET, reason: 'x'});
+	for (const path of Object.values(PEER_PATHS))
+		t.is((await fetch(url(node, path), {method: 'POST', body})).status, 404, path);
 	t.deepEqual(node.calls, []);
 });
 
-test('a replayed request is refused', async t => {
-	await using node = await startNode();
-	const body = JSON.stringify({set: SET, reason: 'x'});
-	const path = PEER_PATHS.switching;
-	const headers = signRequest(SECRET, {method: 'POST', path, to: NODE_A, body: Buffer.from(body)});
-	const send = async (): Promise<number> =>
-		(await fetch(url(node, path), {method: 'POST', body, headers})).status;
-	t.is(await send(), 200);
-	t.is(await send(), 401);
-	t.is(node.calls.length, 1);
+test('refuses a client whose key is unlisted or revoked', async t => {
+	const {a, b} = await memberCredentials();
+	const stranger = credentialsOf(await newKey(), b.keyring);
+	await using node = await startNode({credentials: a});
+	a.keyring = a.keyring.revoke(b.key.fingerprint, 'removed', a.key, NOW);
+	for (const credentials of [stranger, b])
+		for (const path of MEMBERS_ONLY)
+			await t.throwsAsync(
+				send(node, path, {set: SET, reason: 'x'}, credentials),
+				{code: 'HEKAFS_UNAUTHENTICATED'},
+				path,
+			);
+	t.deepEqual(node.calls, []);
+	t.deepEqual(await send(node, PEER_PATHS.keyring, {records: []}, stranger), {records: [], has: 'keyring'});
 });
 
-test('a node without the secret refuses; a secret that can not be read in time too', async t => {
-	const options = {secret: SECRET, to: NODE_A, timeoutMs: 5000};
-	const body = {set: SET, reason: 'x'};
-	await using ignorant = await startNode({secret: async () => Promise.resolve(undefined)});
-	await t.throwsAsync(postSigned('127.0.0.1', ignorant.port, PEER_PATHS.adopt, body, options), {
-		code: 'HEKAFS_NOT_JOINED',
-		message: /does not know the shared secret yet/,
-	});
-	await using hung = await startNode({secret: async () => new Promise(() => undefined)});
-	await t.throwsAsync(postSigned('127.0.0.1', hung.port, PEER_PATHS.adopt, body, options), {
-		code: 'HEKAFS_BUSY',
-	});
+test('refuses a TLS client without a certificate', async t => {
+	await using node = await startNode();
+	const options = {
+		port: node.port,
+		host: '127.0.0.1',
+		method: 'POST',
+		rejectUnauthorized: false,
+		agent: false,
+	};
+	for (const path of Object.values(PEER_PATHS)) {
+		const [response] = (await once(request({...options, path}).end(), 'response')) as [IncomingMessage];
+		t.is(response.resume().statusCode, 401, path);
+	}
+});
+
+test('only a member may send a large keyring', async t => {
+	const {b} = await memberCredentials();
+	await using node = await startNode();
+	const body = {records: Array.from({length: 200}, () => b.keyring.records[0])};
+	t.like(await send(node, PEER_PATHS.keyring, body), {has: 'keyring'});
+	await t.throwsAsync(send(node, PEER_PATHS.keyring, body, credentialsOf(await newKey(), b.keyring)));
 });
 
 const wrongBodies: Record<string, unknown> = {
@@ -281,35 +294,29 @@ const wrongBodies: Record<string, unknown> = {
 	},
 	'a port out of range': {reason: 'x', set: {...SET, servers: [{...SET.servers[0], port: 70_000}]}},
 };
-test('signed requests with wrong bodies are refused', async t => {
+test('authenticated requests with wrong bodies are refused', async t => {
 	await using node = await startNode();
-	const options = {secret: SECRET, to: NODE_A, timeoutMs: 5000};
 	for (const [what, body] of Object.entries(wrongBodies))
-		await t.throwsAsync(
-			postSigned('127.0.0.1', node.port, PEER_PATHS.adopt, body, options),
-			{code: 'HEKAFS_PEER_INVALID'},
-			what,
-		);
+		await t.throwsAsync(send(node, PEER_PATHS.adopt, body), {code: 'HEKAFS_PEER_INVALID'}, what);
 	t.deepEqual(node.calls, []);
 });
 
 test('bodies above the limit are refused, declared or not', async t => {
 	await using node = await startNode();
-	const headers = signRequest(SECRET, {
-		method: 'POST',
-		path: PEER_PATHS.adopt,
-		to: NODE_A,
-		body: Buffer.alloc(0),
-	});
-	const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`);
-	const start = `POST ${PEER_PATHS.adopt} HTTP/1.1\r\nhost: x\r\n${lines.join('')}`;
-	const declared = await rawExchange(node.port, `${start}content-length: 99999999999\r\n\r\n`);
-	t.regex(declared, /^HTTP\/1\.1 413 /);
+	const {key} = (await memberCredentials()).b;
+	const exchange = async (rest: string): Promise<string> => {
+		const socket = connectTls({
+			port: node.port,
+			host: '127.0.0.1',
+			secureContext: key.secureContext,
+			rejectUnauthorized: false,
+		});
+		socket.write(`POST ${PEER_PATHS.adopt} HTTP/1.1\r\nhost: x\r\n${rest}`);
+		return readText(socket).catch(() => '');
+	};
+	t.regex(await exchange('content-length: 99999999999\r\n\r\n'), /^HTTP\/1\.1 413 /);
 	const chunk = `10000\r\n${'x'.repeat(0x10000)}\r\n`;
-	const chunked = await rawExchange(
-		node.port,
-		`${start}transfer-encoding: chunked\r\n\r\n${chunk.repeat(40)}`,
-	);
+	const chunked = await exchange(`transfer-encoding: chunked\r\n\r\n${chunk.repeat(40)}`);
 	t.true(chunked === '' || chunked.startsWith('HTTP/1.1 413 '), chunked.slice(0, 80));
 	t.true(await stillAlive(node));
 });
@@ -351,16 +358,34 @@ test('a sender that never ends its headers is cut off, others are served meanwhi
 	t.true(Date.now() - startMs < 9000);
 });
 
-test('a port in use is named together with --listen, and the socket is not left behind', async t => {
-	await using node = await startNode();
-	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
-	t.teardown(async () => rm(directory, {recursive: true}));
-	await t.throwsAsync(
-		startNode({tcp: {host: '127.0.0.1', port: node.port}, socketPath: join(directory, 's')}),
-		{code: 'HEKAFS_PORT_IN_USE', message: new RegExp(`127\\.0\\.0\\.1:${node.port}`)},
+test('names the process that holds the port, serves the socket meanwhile, and takes the port once it is free', async t => {
+	const squatter = await startNode();
+	const problems: Array<string | undefined> = [];
+	const tcp = {host: '127.0.0.1', port: squatter.port};
+	await using node = await startNode({tcp, onPortInUse: problem => problems.push(problem)});
+	t.regex(
+		problems[0]!,
+		new RegExp(`^port ${tcp.port} is in use by \\S+ \\(process ${process.pid}, uid \\d+\\)$`),
 	);
-	t.deepEqual(await readdir(directory), []);
+	t.regex(await queryControl('/v1/status', {socketPath: node.socketPath}), /"health"/);
+	await squatter[Symbol.asyncDispose]();
+	await waitFor(() => problems.includes(undefined), {what: 'the port is taken'});
+	t.true(await stillAlive({...node, port: tcp.port}));
 });
+
+for (const [what, bytes] of [
+	['nothing', ''],
+	['half a TLS handshake', '\u0016\u0003\u0001'],
+] as const)
+	test(`closes a connection that sends ${what}`, async t => {
+		await using node = await startNode();
+		const socket = connect(node.port, '127.0.0.1')
+			.on('error', () => undefined)
+			.resume();
+		socket.write(bytes);
+		await waitFor(() => socket.closed, {what: 'the server closes the connection', deadlineMs: 45_000});
+		t.true(await stillAlive(node));
+	});
 
 test('an address of another machine is refused with a remedy', async t => {
 	const error = await t.throwsAsync(startNode({tcp: {host: '192.0.2.1', port: 0}}), {
@@ -397,7 +422,7 @@ test('a stale socket is replaced, a living one and a file are not', async t => {
 	await new Promise(resolve => stale.close(resolve));
 	await rename(`${socketPath}.kept`, socketPath);
 	await using node = await startNode({socketPath});
-	t.regex(await queryControl('/v1/status', {socketPath: node.socketPath}), /"format": 1/);
+	t.regex(await queryControl('/v1/status', {socketPath: node.socketPath}), /"format": 2/);
 
 	const file = join(directory, 'file');
 	await writeFile(file, '');

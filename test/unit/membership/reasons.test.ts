@@ -37,6 +37,9 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'copy-not-kept': reasonFor.copyNotKept('more than 256 MiB of content'),
 	'peer-unreachable': reasonFor.peerUnreachable('h3', 'refused'),
 	'members-unknown': reasonFor.membersUnknown('glusterd is not running'),
+	'not-joined': reasonFor.notJoined('h1'),
+	'peer-untrusted': reasonFor.peerUntrusted('h3', 'it does not use TLS'),
+	'port-in-use': reasonFor.portInUse('port 8080 is in use by nc (process 7, uid 1000)'),
 	stopping: reasonFor.stopping(),
 };
 
@@ -108,4 +111,23 @@ test('a reason is never longer than a report admits, whatever it quotes', t => {
 	t.is(failed.text.length, MAX_REASON_LENGTH);
 	t.regex(failed.text, /^the configuration filesystem could not be mounted: x+…$/);
 	t.is(reasonFor.serverDown(serverOf(2), {...failed, remedy: long}).remedy.length, MAX_REASON_LENGTH);
+});
+
+test('a node that has not joined is shown both commands, whatever the cause', t => {
+	const revocation = {
+		kind: 'revoke',
+		key: '',
+		cause: 'detached',
+		upholds: [],
+		at: '2026-01-02T03:04:05.000Z',
+	} as const;
+	const revoked = reasonFor.keyRevoked(revocation);
+	t.regex(revoked.text, /revoked at 2026-01-02.*detached/);
+	for (const {remedy} of [
+		samples['not-joined'],
+		reasonFor.noKeyring(set),
+		reasonFor.keyRevoked(undefined),
+		revoked,
+	])
+		t.regex(remedy, /`hfs_config token`.*`hfs_config join TOKEN`/);
 });

@@ -80,11 +80,10 @@ test('any single value replaced by anything: a report or a problem, never an exc
 	);
 });
 
-test('the report for a member names that one; for a stranger, one of the others', t => {
+test('the report for a member lists only that member', t => {
 	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
 	t.deepEqual(reportForMember({...report, members}, uuidOf(3)), {...report, members: [members[1]]});
-	t.deepEqual(reportForMember({...report, members}, uuidOf(9)).members, [members[0]]);
-	t.deepEqual(reportForMember({...report, members: []}, uuidOf(9)).members, []);
+	t.deepEqual(reportForMember({...report, members}, uuidOf(9)).members, []);
 });
 
 test('the report for everybody tells of plugins only how they fare', t => {

@@ -21,3 +21,19 @@ test('only the clocks of this server and of those in the set are remembered and 
 		[1, 2, 40].map(uuidOf),
 	);
 });
+
+test('accepts rollback stamps only from servers of its own set, whatever a report claims', t => {
+	const set = setOf(2, [1, 2]);
+	const state = {filesystemId: set.filesystemId, set, brick: {directory: '/nowhere'}};
+	// The cast: the test provides only the parts of a node that `learn` reads.
+	const node = {state, self: uuidOf(1)} as unknown as Node;
+	const ages = new BrickAges({
+		node,
+		store: {readBrickClocks: () => undefined},
+	} as unknown as BrickAgesOptions);
+	const clocks = [{server: uuidOf(2), epoch: 2, at: 1}];
+	ages.learn([reportOf(3, setOf(2, [1, 2, 3]), {serving: true, clocks})]);
+	t.deepEqual(ages.told(), []);
+	ages.learn([reportOf(2, set, {clocks})]);
+	t.deepEqual(ages.told(), clocks);
+});

@@ -36,7 +36,6 @@ test('without flags: the paths and ports of DESIGN', t => {
 		quarantineLimitBytes: 256 << 20,
 		pageChanges: 'plain',
 		watchers: true,
-		tls: '/etc/hekafs.tls',
 		plugins: '/etc/hekafs.d',
 		validatorLimitMs: 1000,
 		validatorFailure: 'refuse',
@@ -49,7 +48,7 @@ test('every flag is taken over', t => {
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --copy-limit 3 ' +
-		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --tls /t --validator-limit 0.5 --validator-failure accept';
+		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-limit 0.5 --validator-failure accept';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -75,7 +74,6 @@ test('every flag is taken over', t => {
 		quarantineLimitBytes: 5 << 20,
 		pageChanges: 'names',
 		watchers: false,
-		tls: '/t',
 		plugins: '/p',
 		validatorLimitMs: 500,
 		validatorFailure: 'accept',

@@ -1,0 +1,54 @@
+/** Lets one HTTP server accept both plain and TLS connections on the same port, so that a cluster needs no further firewall rule. */
+import {type Server} from 'node:http';
+import {type Socket} from 'node:net';
+import {TLSSocket} from 'node:tls';
+import {type Credentials} from '../keys/key-store.ts';
+
+/** The first byte of a TLS connection is the content type `handshake` (RFC 8446, section 5.1). No HTTP method starts with it. */
+const TLS_HANDSHAKE = 22;
+
+/**
+ * Takes over the server's `connection` event. Any client certificate passes the handshake; the request handler checks it against the
+ * keyring.
+ * @param firstByteMs How long a client may stay silent after connecting.
+ * @param closing When aborted, connections that have sent nothing yet are closed.
+ * @returns A function that maps the socket of a request to the TCP socket below it.
+ */
+export const acceptTls = (
+	server: Server,
+	credentials: Pick<Credentials, 'key'>,
+	firstByteMs: number,
+	closing: AbortSignal,
+): ((socket: Socket) => Socket) => {
+	const [serveHttp] = server.listeners('connection') as [(this: Server, socket: Socket) => void];
+	const below = new WeakMap<Socket, Socket>();
+	const silent = new Set<Socket>();
+	closing.addEventListener('abort', () => silent.forEach(socket => socket.destroy()));
+	server.off('connection', serveHttp);
+	server.on('connection', socket => {
+		const timer = setTimeout(() => socket.destroy(), firstByteMs);
+		const stopWaiting = (): void => {
+			clearTimeout(timer);
+			silent.delete(socket);
+		};
+		silent.add(socket);
+		socket.on('error', () => socket.destroy()).once('close', stopWaiting);
+		socket.once('readable', () => {
+			stopWaiting();
+			const received = socket.read() as Buffer | null;
+			if (received === null) return void socket.destroy();
+			socket.unshift(received);
+			if (received[0] !== TLS_HANDSHAKE) return serveHttp.call(server, socket);
+			const {secureContext} = credentials.key;
+			const tls = new TLSSocket(socket, {
+				isServer: true,
+				secureContext,
+				requestCert: true,
+				rejectUnauthorized: false,
+			});
+			below.set(tls, socket);
+			serveHttp.call(server, tls);
+		});
+	});
+	return socket => below.get(socket) ?? socket;
+};

@@ -1,0 +1,215 @@
+/** Persists this node's key and its replica of the keyring, and derives from them the certificate lists that GlusterFS reads. */
+import {X509Certificate} from 'node:crypto';
+import {mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync} from 'node:fs';
+import path from 'node:path';
+import * as z from 'zod';
+import {HekafsError, inOneLine} from '../errors.ts';
+import {decodeJson, encodeJson} from '../membership/decode.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {
+	EMPTY_KEYRING,
+	type KeyRecord,
+	keyRecordsSchema,
+	Keyring,
+	MAX_KEYRING_BYTES,
+	type MemberKey,
+} from '../membership/keyring.ts';
+import {formatSchema} from '../membership/schema.ts';
+import {replaceFile} from '../replace-file.ts';
+import {generateNodeKey, type NodeKey, readNodeKey} from './node-key.ts';
+
+/** What a node needs to talk to other nodes. `key` and `keyring` change over time, so read them at each use. */
+export interface Credentials {
+	readonly key: NodeKey;
+	readonly keyring: Keyring;
+	/** Applies `Keyring.merge`. Never throws. */
+	merge(records: readonly KeyRecord[]): void;
+}
+
+/** Absolute paths of the PEM files that GlusterFS reads at every new connection. */
+export interface TlsFiles {
+	/** This node's private key and certificate. */
+	readonly identity: string;
+	/** The certificates of all members: the clients that a brick accepts. */
+	readonly members: string;
+	/** The certificates of one member: what a client accepts from that server's brick. Absent while the node is not a member. */
+	readonly memberFile: (node: NodeUuid) => string;
+}
+
+/** hekafsd's `--state` and `--run`. */
+export interface KeyDirectories {
+	readonly state: string;
+	readonly run: string;
+}
+
+const keyFileIn = (state: string): string => path.join(state, 'node.pem');
+const keyringFileIn = (state: string): string => path.join(state, 'keyring.json');
+
+/** The lists are in the run directory, so that a revocation takes effect even if the state directory's disk is full. */
+export const tlsFilesIn = ({state, run}: KeyDirectories): TlsFiles => ({
+	identity: keyFileIn(state),
+	members: path.join(run, 'certificates', 'members.pem'),
+	memberFile: node => path.join(run, 'certificates', `${node}.pem`),
+});
+
+const fileSchema = z.object({format: formatSchema, records: keyRecordsSchema});
+
+const readKeyring = (file: string): Keyring => {
+	let bytes: Buffer;
+	try {
+		bytes = readFileSync(file);
+	} catch (error) {
+		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return EMPTY_KEYRING;
+		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `Cannot read the keyring ${file}`, {cause: error});
+	}
+	const decoded = decodeJson(bytes, fileSchema, MAX_KEYRING_BYTES);
+	if (decoded.ok) return new Keyring(decoded.value.records);
+	throw new HekafsError('HEKAFS_STATE_INVALID', `The keyring ${file} is damaged: ${decoded.problem}`, {
+		remedy: 'Replace it with the same file from another member, which holds only public keys.',
+	});
+};
+
+/**
+ * Loads the credentials without ever writing them, for programs other than hekafsd.
+ * @returns Undefined if hekafsd has not generated a key yet.
+ * @throws HekafsError HEKAFS_STATE_INVALID or HEKAFS_STATE_UNREADABLE
+ */
+export const readCredentials = (state: string): Credentials | undefined => {
+	const key = readNodeKey(keyFileIn(state));
+	return key && {key, keyring: readKeyring(keyringFileIn(state)), merge: () => undefined};
+};
+
+const toPem = ({certificate}: Pick<MemberKey, 'certificate'>): string => {
+	try {
+		return new X509Certificate(Buffer.from(certificate, 'base64')).toString();
+	} catch {
+		// One unparsable entry would make OpenSSL reject the whole list.
+		return '';
+	}
+};
+
+export type KeyringListener = (before: Keyring, after: Keyring) => void;
+
+export class KeyStore implements Credentials {
+	readonly files: TlsFiles;
+	readonly #self: NodeUuid;
+	readonly #directories: KeyDirectories;
+	readonly #log: (text: string) => void;
+	readonly #listeners = new Set<KeyringListener>();
+	#key: NodeKey;
+	#keyring: Keyring;
+
+	private constructor(
+		self: NodeUuid,
+		directories: KeyDirectories,
+		key: NodeKey,
+		log: (text: string) => void,
+	) {
+		this.files = tlsFilesIn(directories);
+		this.#self = self;
+		this.#directories = directories;
+		this.#log = log;
+		this.#key = key;
+		this.#keyring = readKeyring(keyringFileIn(directories.state));
+		this.#writeCertificateLists(this.#keyring);
+	}
+
+	/**
+	 * Loads key and keyring, and generates the key at the first start.
+	 * @throws HekafsError as `readNodeKey` and `generateNodeKey`; HEKAFS_STATE_INVALID for a damaged keyring; HEKAFS_NO_SPACE
+	 */
+	static async open(
+		self: NodeUuid,
+		directories: KeyDirectories,
+		log: (text: string) => void,
+	): Promise<KeyStore> {
+		const file = keyFileIn(directories.state);
+		let key = readNodeKey(file);
+		if (key === undefined) {
+			key = await generateNodeKey(path.join(directories.run, 'keygen'));
+			replaceFile(file, key.pem);
+		}
+		return new KeyStore(self, directories, key, log);
+	}
+
+	get key(): NodeKey {
+		return this.#key;
+	}
+
+	get keyring(): Keyring {
+		return this.#keyring;
+	}
+
+	/** Whether the keyring lists this node's current key as valid. */
+	get isMember(): boolean {
+		return this.#keyring.ownerOf(this.#key.fingerprint) === this.#self;
+	}
+
+	/** Calls the listener after every change of the keyring. @returns A function that unsubscribes. */
+	subscribe(listener: KeyringListener): () => void {
+		this.#listeners.add(listener);
+		return () => this.#listeners.delete(listener);
+	}
+
+	/** Generates a key without using it. Throws as `generateNodeKey`. */
+	async generateKey(): Promise<NodeKey> {
+		return generateNodeKey(path.join(this.#directories.run, 'keygen'));
+	}
+
+	/** Persists the key and uses it for all new connections. @throws HekafsError HEKAFS_NO_SPACE; the old key then stays in use. */
+	useKey(key: NodeKey): void {
+		replaceFile(this.files.identity, key.pem);
+		this.#key = key;
+		this.#writeCertificateLists(this.#keyring);
+	}
+
+	/** Persists a keyring and then applies it. @throws HekafsError HEKAFS_NO_SPACE, or the system's error; nothing is applied then. */
+	commit(keyring: Keyring): void {
+		this.#persist(keyring);
+		this.#apply(keyring);
+	}
+
+	/** Accepted records take effect even if they cannot be persisted: after a restart, the peers supply them again. */
+	merge(records: readonly KeyRecord[]): void {
+		const merged = this.#keyring.merge(records);
+		if (merged === this.#keyring) return;
+		for (const step of [() => this.#persist(merged), () => this.#apply(merged)]) {
+			try {
+				step();
+			} catch (error) {
+				this.#log(`could not store the keyring: ${inOneLine(error)}`);
+			}
+		}
+	}
+
+	#persist({records}: Keyring): void {
+		replaceFile(keyringFileIn(this.#directories.state), encodeJson({format: 1, records}));
+	}
+
+	/** If the lists cannot be written, the keyring stays as it was, so that the next merge tries again. */
+	#apply(keyring: Keyring): void {
+		const before = this.#keyring;
+		this.#writeCertificateLists(keyring);
+		this.#keyring = keyring;
+		for (const listener of this.#listeners) listener(before, keyring);
+	}
+
+	#writeCertificateLists(keyring: Keyring): void {
+		const {members, memberFile} = this.files;
+		// A node always accepts itself: a single server works without a keyring.
+		const own = {node: this.#self, certificate: this.#key.certificate};
+		const lists = new Map<string, string>();
+		for (const key of [own, ...keyring.validKeys.filter(each => each.certificate !== own.certificate)]) {
+			const pem = toPem(key);
+			for (const file of [members, memberFile(key.node)]) lists.set(file, (lists.get(file) ?? '') + pem);
+		}
+		const directory = path.dirname(members);
+		mkdirSync(directory, {recursive: true, mode: 0o700});
+		for (const [file, text] of lists) {
+			writeFileSync(`${file}.new`, text, {mode: 0o600});
+			renameSync(`${file}.new`, file);
+		}
+		for (const name of readdirSync(directory))
+			if (!lists.has(path.join(directory, name))) rmSync(path.join(directory, name));
+	}
+}

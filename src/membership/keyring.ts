@@ -1,0 +1,275 @@
+/**
+ * The keyring: an append-only list of signed records that says which keys belong to the cluster's members. Every node has a replica, and
+ * replicas converge by merging. It is not stored in the volume, because a node needs it to mount the volume. Pure.
+ * @see docs/adr/0087-pin-node-keys-in-a-signed-keyring.md
+ */
+import {createHash, type KeyObject, sign, verify, X509Certificate} from 'node:crypto';
+import * as z from 'zod';
+import {addressSchema, nodeUuidSchema, timeSchema} from './schema.ts';
+import {type NodeUuid} from './ids.ts';
+
+/** SHA-256 of a certificate's DER encoding, as 64 lower-case hex digits. */
+export type Fingerprint = string;
+
+/** Limit for a serialized keyring. A record takes under 1 KiB. */
+export const MAX_KEYRING_BYTES = 16 * 1024 * 1024;
+
+/** Admits a key for a node. The first record of a keyring is an addition that is signed by the key that it adds. */
+export interface KeyAddition {
+	readonly kind: 'add';
+	readonly node: NodeUuid;
+	/** The node's host name or address, for display only. */
+	readonly name: string;
+	/** Self-signed X.509 certificate, DER in base64. */
+	readonly certificate: string;
+}
+
+/** Revokes a key permanently. */
+export interface KeyRevocation {
+	readonly kind: 'revoke';
+	readonly key: Fingerprint;
+	readonly cause: 'removed' | 'detached' | 'replaced';
+	/** IDs of the records signed by `key` that stay valid. Any other record signed by it is void, whatever time it claims. */
+	readonly upholds: readonly string[];
+}
+
+export type KeyRecord = (KeyAddition | KeyRevocation) & {
+	/** ISO 8601, by the signer's clock; for the audit log only. */
+	readonly at: string;
+	readonly signer: Fingerprint;
+	/** ECDSA with SHA-256, DER in base64. */
+	readonly signature: string;
+};
+
+/** The part of a node's key that signs records. */
+export interface RecordSigner {
+	readonly fingerprint: Fingerprint;
+	readonly privateKey: KeyObject;
+}
+
+export interface MemberKey extends KeyAddition {
+	readonly fingerprint: Fingerprint;
+	/** Undefined while the key is valid. */
+	readonly revocation: (KeyRecord & KeyRevocation) | undefined;
+}
+
+const hash = z.string().regex(/^[0-9a-f]{64}$/);
+const signed = {at: timeSchema, signer: hash, signature: z.base64().max(256)};
+
+export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = z.array(
+	z.discriminatedUnion('kind', [
+		z.object({
+			kind: z.literal('add'),
+			node: nodeUuidSchema,
+			name: addressSchema,
+			certificate: z.base64().max(4096),
+			...signed,
+		}),
+		z.object({
+			kind: z.literal('revoke'),
+			key: hash,
+			cause: z.enum(['removed', 'detached', 'replaced']),
+			upholds: z.array(hash),
+			...signed,
+		}),
+	]),
+);
+
+const sha256 = (data: string | Uint8Array): string => createHash('sha256').update(data).digest('hex');
+
+/** @param certificate DER in base64 */
+export const fingerprintOf = (certificate: string): Fingerprint => sha256(Buffer.from(certificate, 'base64'));
+
+const canonical = (record: KeyRecord): string =>
+	JSON.stringify([
+		record.kind,
+		record.at,
+		record.signer,
+		...(record.kind === 'add'
+			? [record.node, record.name, record.certificate]
+			: [record.key, record.cause, record.upholds]),
+	]);
+
+const idOf = (record: KeyRecord): string => sha256(canonical(record));
+
+/** The keyring's ID is signed too, so that a record cannot be replayed in another cluster that lists the same key. */
+const signedBytes = (keyringId: string, record: KeyRecord): Buffer =>
+	Buffer.from(`hekafs-keyring-1\n${keyringId}\n${canonical(record)}`);
+
+const hasValidSignature = (keyringId: string, record: KeyRecord, certificate: string): boolean => {
+	try {
+		const {publicKey} = new X509Certificate(Buffer.from(certificate, 'base64'));
+		return verify(
+			'sha256',
+			signedBytes(keyringId, record),
+			publicKey,
+			Buffer.from(record.signature, 'base64'),
+		);
+	} catch {
+		return false;
+	}
+};
+
+/** An immutable replica of the keyring. */
+export class Keyring {
+	/** In the order of acceptance, so the addition of a key precedes every record that the key signed. */
+	readonly records: readonly KeyRecord[];
+	/** ID of the first record; empty for the empty keyring. */
+	readonly id: string;
+	/** Equal on two nodes exactly when they hold the same records, in any order. */
+	readonly digest: string;
+	readonly #keys = new Map<Fingerprint, MemberKey>();
+
+	/** @param records already verified, as read from this node's own file. Records of other nodes go through `merge`. */
+	constructor(records: readonly KeyRecord[]) {
+		const ids = records.map(idOf);
+		this.records = records;
+		this.id = ids[0] ?? '';
+		this.digest = sha256(ids.toSorted().join());
+		for (const record of records) {
+			if (record.kind !== 'add') continue;
+			const fingerprint = fingerprintOf(record.certificate);
+			if (!this.#keys.has(fingerprint))
+				this.#keys.set(fingerprint, {...record, fingerprint, revocation: undefined});
+		}
+		for (const record of records) {
+			if (record.kind !== 'revoke') continue;
+			const key = this.#keys.get(record.key);
+			if (key !== undefined) this.#keys.set(record.key, {...key, revocation: key.revocation ?? record});
+		}
+	}
+
+	get isEmpty(): boolean {
+		return this.records.length === 0;
+	}
+
+	/** Every key that was ever added, revoked ones included, oldest first. */
+	get keys(): readonly MemberKey[] {
+		return [...this.#keys.values()];
+	}
+
+	get validKeys(): readonly MemberKey[] {
+		return this.keys.filter(key => key.revocation === undefined);
+	}
+
+	/** The number of keys that were revoked by a removal or a detach. */
+	get removals(): number {
+		return this.keys.filter(({revocation}) => revocation !== undefined && revocation.cause !== 'replaced')
+			.length;
+	}
+
+	find(fingerprint: Fingerprint): MemberKey | undefined {
+		return this.#keys.get(fingerprint);
+	}
+
+	/** @returns The member that the key authenticates; undefined for an unknown or revoked key. */
+	ownerOf(fingerprint: Fingerprint): NodeUuid | undefined {
+		const key = this.#keys.get(fingerprint);
+		return key?.revocation === undefined ? key?.node : undefined;
+	}
+
+	/** @returns The valid keys of a node: one, two during a rotation, none if it is not a member. */
+	keysOf(node: NodeUuid): readonly MemberKey[] {
+		return this.validKeys.filter(key => key.node === node);
+	}
+
+	/** Signs and appends an addition. On the empty keyring this creates a new keyring; `signer` must then be the added key. */
+	add(key: Omit<KeyAddition, 'kind'>, signer: RecordSigner, now: Date): Keyring {
+		return this.#append({kind: 'add', ...key}, signer, now);
+	}
+
+	/** Signs and appends a revocation. The records that this replica holds from the revoked key stay valid. */
+	revoke(key: Fingerprint, cause: KeyRevocation['cause'], signer: RecordSigner, now: Date): Keyring {
+		const upholds = this.records.filter(record => record.signer === key).map(idOf);
+		return this.#append({kind: 'revoke', key, cause, upholds}, signer, now);
+	}
+
+	/**
+	 * Accepts the records that are signed by a key which this replica trusts at that point, and ignores the others. The sender therefore
+	 * needs no authentication. An empty keyring accepts nothing.
+	 * @param incoming Another replica's records, in its order.
+	 * @returns This same object if nothing was accepted.
+	 */
+	merge(incoming: readonly KeyRecord[]): Keyring {
+		let merged = new MergeState(this.records);
+		let isChanged = false;
+		for (const record of incoming) {
+			const certificate = merged.signerOfNew(record);
+			if (certificate === undefined) continue;
+			// No honest node sends a forged record, and verifying more of them would only cost CPU time.
+			if (!hasValidSignature(this.id, record, certificate)) break;
+			merged = merged.accept(record);
+			isChanged = true;
+		}
+		return isChanged ? new Keyring(merged.records) : this;
+	}
+
+	/** @returns The additions that lead from the first record to this key, which is all that a stale replica needs to trust it. */
+	chainOf(fingerprint: Fingerprint): readonly KeyRecord[] {
+		const chain: KeyRecord[] = [];
+		let wanted = fingerprint;
+		for (const record of this.records.toReversed()) {
+			if (record.kind !== 'add' || fingerprintOf(record.certificate) !== wanted) continue;
+			chain.unshift(record);
+			wanted = record.signer;
+		}
+		return chain;
+	}
+
+	/** @returns All records for a valid key; for a revoked key those up to its revocation; none for an unknown key. */
+	recordsFor(fingerprint: Fingerprint): readonly KeyRecord[] {
+		const key = this.#keys.get(fingerprint);
+		if (key === undefined) return [];
+		if (key.revocation === undefined) return this.records;
+		return this.records.slice(0, this.records.indexOf(key.revocation) + 1);
+	}
+
+	#append(content: KeyAddition | KeyRevocation, signer: RecordSigner, now: Date): Keyring {
+		const record: KeyRecord = {...content, at: now.toISOString(), signer: signer.fingerprint, signature: ''};
+		const signature = sign('sha256', signedBytes(this.id, record), signer.privateKey).toString('base64');
+		return new Keyring([...this.records, {...record, signature}]);
+	}
+}
+
+/** The keyring of a node that has not joined a cluster. */
+export const EMPTY_KEYRING = new Keyring([]);
+
+/** The indexes that a merge needs, updated record by record. */
+class MergeState {
+	readonly records: KeyRecord[] = [];
+	readonly #ids = new Set<string>();
+	readonly #certificates = new Map<Fingerprint, string>();
+	readonly #revocations = new Map<Fingerprint, KeyRevocation[]>();
+
+	/** Drops the records whose signer has no addition before them. */
+	constructor(records: readonly KeyRecord[]) {
+		for (const [index, record] of records.entries())
+			if (index === 0 || this.#certificates.has(record.signer)) this.#push(record);
+	}
+
+	/** @returns The signer's certificate if the record is new and its signer may have signed it. */
+	signerOfNew(record: KeyRecord): string | undefined {
+		const id = idOf(record);
+		const isUpheld = (this.#revocations.get(record.signer) ?? []).every(({upholds}) => upholds.includes(id));
+		return isUpheld && !this.#ids.has(id) ? this.#certificates.get(record.signer) : undefined;
+	}
+
+	accept(record: KeyRecord): MergeState {
+		const isVoid = (other: KeyRecord, index: number): boolean =>
+			record.kind === 'revoke' &&
+			index > 0 &&
+			other.signer === record.key &&
+			!record.upholds.includes(idOf(other));
+		if (this.records.some(isVoid))
+			return new MergeState([...this.records.filter((other, index) => !isVoid(other, index)), record]);
+		this.#push(record);
+		return this;
+	}
+
+	#push(record: KeyRecord): void {
+		this.records.push(record);
+		this.#ids.add(idOf(record));
+		if (record.kind === 'add') this.#certificates.set(fingerprintOf(record.certificate), record.certificate);
+		else this.#revocations.set(record.key, [...(this.#revocations.get(record.key) ?? []), record]);
+	}
+}

@@ -1,0 +1,96 @@
+/**
+ * The TCP sockets of this network namespace, the processes that own them, and a way to end another process's connection.
+ * @see proc_net(5)
+ */
+import {readdirSync, readlinkSync} from 'node:fs';
+import {close} from './files.ts';
+import {bind, checked, syscallNumber} from './libc.ts';
+import {readOrNothing} from './process-status.ts';
+
+export interface TcpSocket {
+	/** `ADDRESS:PORT` in the kernel's hexadecimal form, such as `0100007F:5E24`. */
+	readonly local: string;
+	readonly remote: string;
+	readonly state: 'established' | 'listening' | 'other';
+	/** The user that created the socket. */
+	readonly uid: number;
+	/** 0 for a connection that has not been accepted yet. */
+	readonly inode: number;
+}
+
+const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
+	'01': 'established',
+	'0A': 'listening',
+};
+
+/** All IPv4 and IPv6 sockets in the network namespace of a process; none if the process is gone. */
+export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocket[] =>
+	['tcp', 'tcp6']
+		.flatMap(name => readOrNothing(`/proc/${pid}/net/${name}`).trim().split('\n').slice(1))
+		.map(line => {
+			const [, local = '', remote = '', state = '', , , , uid, , inode] = line.trim().split(/\s+/);
+			return {local, remote, state: STATES[state] ?? 'other', uid: Number(uid), inode: Number(inode)};
+		});
+
+/** @param endpoint `TcpSocket.local` or `TcpSocket.remote` */
+export const portOf = (endpoint: string): number => Number.parseInt(endpoint.slice(-4), 16);
+
+/** @returns The descriptor of each socket of a process, by inode; undefined if the process is gone. */
+export const socketDescriptorsOf = (pid: number): ReadonlyMap<number, number> | undefined => {
+	const directory = `/proc/${pid}/fd`;
+	let names;
+	try {
+		names = readdirSync(directory);
+	} catch {
+		return undefined;
+	}
+	const descriptors = new Map<number, number>();
+	for (const name of names) {
+		try {
+			const inode = /^socket:\[(\d+)\]$/.exec(readlinkSync(`${directory}/${name}`))?.[1];
+			if (inode !== undefined) descriptors.set(Number(inode), Number(name));
+		} catch {
+			// Closed meanwhile.
+		}
+	}
+	return descriptors;
+};
+
+/** @returns The listener on a port for an error message, such as `python3 (process 812, uid 1000)`, or `another process`. */
+export const describeListener = (port: number): string => {
+	const socket = listTcpSockets().find(({state, local}) => state === 'listening' && portOf(local) === port);
+	if (socket === undefined) return 'another process';
+	const pid = readdirSync('/proc')
+		.map(Number)
+		.find(each => each > 0 && socketDescriptorsOf(each)?.has(socket.inode));
+	if (pid === undefined) return `a process of uid ${socket.uid}`;
+	// A user can give a process any name.
+	const command = readOrNothing(`/proc/${pid}/comm`)
+		.trim()
+		.replaceAll(/[^\w.:+-]/g, '?');
+	return `${command} (process ${pid}, uid ${socket.uid})`;
+};
+
+const SHUT_RDWR = 2;
+const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int fd, int how)');
+const sysSyscall = bind<(number: number, first: number, second: number, third: number) => number>(
+	'long syscall(long number, long first, long second, long third)',
+);
+
+/**
+ * Shuts down a connection of another process, which sees it as a disconnect by the peer. Needs Linux 5.6 and CAP_SYS_PTRACE.
+ * @returns 0, also if the process no longer has the socket; or a negative errno from pidfd_open(2) or pidfd_getfd(2).
+ */
+export const shutDownSocket = (pid: number, inode: number): number => {
+	const theirs = socketDescriptorsOf(pid)?.get(inode);
+	if (theirs === undefined) return 0;
+	const pidfd = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, pid, 0, 0));
+	if (pidfd < 0) return pidfd;
+	const fd = checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, pidfd, theirs, 0));
+	close(pidfd);
+	if (fd < 0) return socketDescriptorsOf(pid)?.has(inode) === true ? fd : 0;
+	// The process may have reused the descriptor's number meanwhile.
+	if (readlinkSync(`/proc/self/fd/${fd}`) === `socket:[${inode}]`) sysShutdown(fd, SHUT_RDWR);
+	close(fd);
+	return 0;
+};

@@ -1,0 +1,114 @@
+/** The member's side of joining: issues tokens, and adds the key of a node that presents one. */
+import {X509Certificate} from 'node:crypto';
+import {HekafsError} from '../errors.ts';
+import {type JoinReply, type JoinRequest} from '../http/peer-requests.ts';
+import {issueToken, verifyToken} from '../membership/join-token.ts';
+import {fingerprintOf} from '../membership/keyring.ts';
+import {type NodeState} from '../membership/node-state.ts';
+import {distribute, nameOf, requireKeyring, type TrustContext, withoutKeysOf} from './context.ts';
+import {poolsOfServers} from './pool.ts';
+
+const CALLBACK_TIMEOUT_MS = 8000;
+
+const stateOf = ({node, keys}: TrustContext): NodeState => {
+	if (keys.isMember && node.state !== undefined) return node.state;
+	throw new HekafsError(
+		'HEKAFS_NOT_JOINED',
+		'The node that issues the token does not belong to a filesystem',
+		{
+			remedy: 'Run `hfs_config token` on a member that has the filesystem mounted.',
+		},
+	);
+};
+
+/**
+ * Issues a token that any number of nodes can use while this node runs.
+ * @param ttlMs Time until the token expires.
+ * @throws HekafsError HEKAFS_NOT_JOINED
+ */
+export const createToken = async (
+	context: TrustContext,
+	ttlMs: number,
+): Promise<{readonly token: string; readonly expiresAt: Date}> => {
+	await requireKeyring(context);
+	const {node, keys} = context;
+	const {filesystemId} = stateOf(context);
+	const expiresAt = Math.ceil((Date.now() + ttlMs) / 1000);
+	const {removals} = keys.keyring;
+	const token = issueToken({filesystemId, issuer: node.self, expiresAt, removals}, keys.key);
+	return {token, expiresAt: new Date(expiresAt * 1000)};
+};
+
+/** A member that the servers do not list counts as detached, so its key would be revoked right away. */
+const requireInPool = async (context: TrustContext, {node: uuid, name}: JoinRequest): Promise<void> => {
+	const {node, discovery} = context;
+	const [own, pools] = await Promise.all([discovery.pool(), poolsOfServers(context, stateOf(context).set)]);
+	const lacking = own.includes(uuid) ? [...pools].find(([, pool]) => !pool.has(uuid))?.[0] : node.self;
+	if (lacking === undefined) return;
+	const where = nameOf(context, lacking);
+	// HEKAFS_BUSY makes the joining node retry: a probe takes a moment to reach every glusterd.
+	throw new HekafsError('HEKAFS_BUSY', `${name} is not a peer of glusterd on ${where}`, {
+		remedy: `Run \`gluster peer probe ${name}\` on ${where}.`,
+	});
+};
+
+/** Without this check, anyone who saw the token could claim the UUID of any peer, and replace that peer's key. */
+const requireKeyAtAddress = async (
+	context: TrustContext,
+	uuid: JoinRequest['node'],
+	fingerprint: string,
+): Promise<void> => {
+	await context.discovery.askNow();
+	if ((await context.peers.fingerprintAt(uuid, CALLBACK_TIMEOUT_MS)) === fingerprint) return;
+	const name = nameOf(context, uuid);
+	throw new HekafsError(
+		'HEKAFS_UNAUTHENTICATED',
+		`The hekafsd at ${name} does not hold the key that asks to join`,
+		{
+			remedy: `Check that ${name} resolves to the joining node on the member that issued the token.`,
+		},
+	);
+};
+
+/**
+ * Adds a node's key to the keyring, revokes its former keys, and distributes the result. Idempotent.
+ * @param certificate The client certificate of the request, DER in base64.
+ * @throws HekafsError HEKAFS_UNAUTHENTICATED for an invalid token or key; HEKAFS_KEY_REVOKED if the node needs a new key; HEKAFS_BUSY
+ *   while it is not in glusterd's pool; HEKAFS_PEER_UNREACHABLE if its hekafsd cannot be called back; HEKAFS_NOT_JOINED.
+ */
+export const admit = async (
+	context: TrustContext,
+	request: JoinRequest,
+	certificate: string,
+): Promise<JoinReply> => {
+	const {node, keys} = context;
+	const fingerprint = fingerprintOf(certificate);
+	const verify = (): void => {
+		const {filesystemId} = stateOf(context);
+		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, new Date());
+		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.ownerOf(fingerprint) !== request.node)
+			throw new HekafsError('HEKAFS_KEY_REVOKED', 'This key was revoked, or belongs to another node');
+	};
+	verify();
+	// GlusterFS would accept every certificate that a listed authority signs.
+	if (request.node === node.self || new X509Certificate(Buffer.from(certificate, 'base64')).ca)
+		throw new HekafsError(
+			'HEKAFS_UNAUTHENTICATED',
+			'The joining node has an unacceptable UUID or certificate',
+			{
+				remedy:
+					'If it is a clone of the member, give its glusterd a new UUID and empty /var/lib/hekafs there.',
+			},
+		);
+	await requireInPool(context, request);
+	await requireKeyAtAddress(context, request.node, fingerprint);
+	// The keyring may have received a removal during the requests above.
+	verify();
+	if (keys.keyring.find(fingerprint) === undefined) {
+		const added = {node: request.node, name: request.name, certificate};
+		keys.commit(withoutKeysOf(keys, request.node, 'replaced').add(added, keys.key, new Date()));
+	}
+	await node.ports.atStep?.('admit:committed');
+	await distribute(context, request.node);
+	return {records: keys.keyring.records};
+};

@@ -1,0 +1,33 @@
+/** Presents the keyring's records as lines of the audit log. */
+import {type MemberLog} from '../http/carry-out-control.ts';
+import {type KeyStore} from '../keys/key-store.ts';
+import {type MemberLine} from '../journal/log.ts';
+import {fingerprintOf, type Keyring, type KeyRecord} from '../membership/keyring.ts';
+
+const lineOf = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {
+	const signer = keyring.find(record.signer);
+	const key = keyring.find(record.kind === 'add' ? fingerprintOf(record.certificate) : record.key);
+	if (signer === undefined || key === undefined) return [];
+	const isRotation = signer.node === key.node && signer !== key;
+	const revoked = {removed: 'remove', detached: 'detach', replaced: 'revoke-key'} as const;
+	const operation = record.kind === 'revoke' ? revoked[record.cause] : isRotation ? 'rotate-key' : 'join';
+	const {node: member, name, fingerprint} = key;
+	return [
+		{kind: 'member', node: signer.node, timeMs: Date.parse(record.at), operation, member, name, fingerprint},
+	];
+};
+
+/** @param known An earlier replica, whose records are left out. */
+export const auditLines = (keyring: Keyring, known?: Keyring): readonly MemberLine[] => {
+	const signatures = new Set(known?.records.map(({signature}) => signature));
+	return keyring.records
+		.filter(({signature}) => !signatures.has(signature))
+		.flatMap(record => lineOf(keyring, record))
+		.toSorted((a, b) => a.timeMs - b.timeMs);
+};
+
+export const memberLogOf = (keys: Pick<KeyStore, 'keyring' | 'subscribe'>): MemberLog => ({
+	lines: () => auditLines(keys.keyring),
+	follow: onLine =>
+		keys.subscribe((before, after) => auditLines(after, before).forEach(line => onLine(line))),
+});

@@ -1,0 +1,99 @@
+/**
+ * Ends the brick connections of revoked keys. TLS checks a certificate only during the handshake, and GlusterFS does not say which key a
+ * connection used. So after each revocation, a server asks the remaining members which connections are theirs, and ends all others. Ending
+ * a legitimate connection by mistake only makes its client reconnect.
+ */
+import {createHash} from 'node:crypto';
+import {writeFileSync} from 'node:fs';
+import path from 'node:path';
+import * as z from 'zod';
+import {findBrick} from '../gluster/brick.ts';
+import {sleep} from '../heal/ports.ts';
+import {PEER_PATHS} from '../http/peer-requests.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type Keyring} from '../membership/keyring.ts';
+import {errnoName} from '../posix/errno.ts';
+import {readOrNothing} from '../posix/process-status.ts';
+import {listTcpSockets, portOf, shutDownSocket, type TcpSocket} from '../posix/tcp-sockets.ts';
+import {otherMembers, type TrustContext} from './context.ts';
+
+/** How long a member has to claim its connections. This covers a reload of its hekafsd, and stays well below the promised 30 s. */
+const CLAIM_LIMIT_MS = 10_000;
+const RETRY_MS = 500;
+
+const replySchema = z.object({connections: z.array(z.string())});
+
+const isLoopback = ({remote}: TcpSocket): boolean => remote.slice(0, -5).endsWith('7F');
+
+/** The connections that root on this node has to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
+const ownConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
+	listTcpSockets()
+		.filter(
+			each => each.state === 'established' && each.uid === 0 && portOf(each.remote) === port && include(each),
+		)
+		.map(({local, remote}) => `${local} ${remote}`);
+
+/** Answers another server's request. Loopback addresses are left out, since they mean other connections there. */
+export const claimConnections = (port: number): readonly string[] =>
+	ownConnections(port, each => !isLoopback(each));
+
+/** Changes whenever a key that a brick may have accepted stops being valid. */
+const revocationsOf = (keyring: Keyring): string => {
+	const revoked = keyring.keys.filter(key => key.revocation !== undefined).map(key => key.fingerprint);
+	return createHash('sha256')
+		.update([keyring.id, ...revoked.toSorted()].join())
+		.digest('hex');
+};
+
+/** @returns The brick's connections that no member claims. */
+const findUnclaimed = async (context: TrustContext, port: number): Promise<readonly TcpSocket[]> => {
+	const {ports} = context.node;
+	// Connections made after this snapshot are checked against the new certificate list.
+	const accepted = listTcpSockets().filter(
+		each => each.state !== 'listening' && each.inode !== 0 && portOf(each.local) === port,
+	);
+	const unclaimed = new Map(accepted.map(socket => [`${socket.remote} ${socket.local}`, socket]));
+	for (const connection of ownConnections(port, () => true)) unclaimed.delete(connection);
+	const deadline = ports.now() + CLAIM_LIMIT_MS;
+	const ask = async (member: NodeUuid): Promise<void> => {
+		while (unclaimed.size > 0 && ports.now() < deadline) {
+			try {
+				const reply = await context.peers.send(
+					member,
+					PEER_PATHS.connections,
+					{port},
+					deadline - ports.now(),
+				);
+				for (const connection of replySchema.parse(reply).connections) unclaimed.delete(connection);
+				return;
+			} catch {
+				await sleep(ports, RETRY_MS);
+			}
+		}
+	};
+	await Promise.all(otherMembers(context).map(ask));
+	return [...unclaimed.values()];
+};
+
+/**
+ * Ends unclaimed connections if a key was revoked since the last call. Cheap otherwise. Calls must not overlap.
+ * @param run hekafsd's `--run`. Progress is recorded there, because a brick outlives a hekafsd that is killed.
+ * @throws If the brick can be neither disconnected nor stopped; call it again then.
+ */
+export const disconnectRevoked = async (context: TrustContext, run: string): Promise<void> => {
+	const {node, keys} = context;
+	const record = path.join(run, 'revocations-enforced');
+	const revocations = revocationsOf(keys.keyring);
+	if (readOrNothing(record) === revocations) return;
+	const brick = await findBrick(run);
+	if (brick !== undefined) {
+		const unclaimed = await findUnclaimed(context, node.state?.brick?.port ?? node.ports.bricks.port);
+		const errno = unclaimed.map(({inode}) => shutDownSocket(brick.pid, inode)).find(result => result < 0);
+		if (errno !== undefined) {
+			node.ports.log(`restarting the brick, because single connections cannot be ended: ${errnoName(errno)}`);
+			await node.withBrick(async () => node.ports.bricks.stop());
+		} else if (unclaimed.length > 0)
+			node.ports.log(`brick connections ended after a key was revoked: ${unclaimed.length}`);
+	}
+	writeFileSync(record, revocations);
+};

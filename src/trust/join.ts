@@ -1,0 +1,147 @@
+/** The new node's side of `hfs_config join`: presents the token to its issuer, installs the keyring, and waits for the mount. */
+import {errorCodeOf, HekafsError} from '../errors.ts';
+import {whileBusy} from '../heal/change/changes.ts';
+import {holdsInitialTreeOnly} from '../heal/initialise.ts';
+import {type Loop} from '../heal/loop.ts';
+import {sleep} from '../heal/ports.ts';
+import {dropBrick, whereKept} from '../heal/serving.ts';
+import {type ControlContext} from '../http/control.ts';
+import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
+import {FIRST_EPOCH} from '../membership/ids.ts';
+import {NEW_TOKEN, parseToken, type TokenClaims} from '../membership/join-token.ts';
+import {Keyring} from '../membership/keyring.ts';
+import {FORGET} from '../membership/reasons.ts';
+import {nameOf, otherMembers, ownName, type TrustContext} from './context.ts';
+
+const REQUEST_TIMEOUT_MS = 40_000;
+const MOUNT_LIMIT_MS = 60_000;
+const POLL_MS = 100;
+/** How long the join waits for a correction of the control loop to end. */
+const LOCK_WAIT_MS = 30_000;
+
+/** @throws HekafsError HEKAFS_REFUSED unless this node alone has its filesystem, and that holds nothing but the initial tree. */
+const requireUnused = async (context: TrustContext, claims: TokenClaims): Promise<void> => {
+	const {state, current} = context.node;
+	const isAlone =
+		state?.set.epoch === FIRST_EPOCH && state.brick !== null && otherMembers(context).length === 0;
+	if (isAlone && current !== undefined && (await holdsInitialTreeOnly(current.store))) return;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`The token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
+		{remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${FORGET}.`},
+	);
+};
+
+/** Gives up a filesystem that was bootstrapped here and never used, as after `./hekafs-up` on a second machine. Its brick is archived. */
+const abandonUnused = async (context: TrustContext, claims: TokenClaims): Promise<void> => {
+	const {node} = context;
+	const {set, brick} = node.state!;
+	await node.closeForSwitch(set, 'this node joins another cluster');
+	try {
+		// Check again now that nobody can write.
+		await requireUnused(context, claims);
+		const archived = await dropBrick(node, brick!.directory);
+		node.setState(undefined);
+		node.look = undefined;
+		node.ports.log(`gave up the unused filesystem ${set.filesystemId}; ${whereKept(archived)}`);
+	} finally {
+		node.switching.end();
+	}
+};
+
+/** @returns The issuer's keyring, which includes this node's key. */
+const requestAdmission = async (
+	context: TrustContext,
+	token: string,
+	claims: TokenClaims,
+): Promise<Keyring> => {
+	const {node, keys, discovery, peers} = context;
+	const name = ownName(node.self);
+	if (!(await discovery.pool()).includes(claims.issuer))
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`The token was issued by node ${claims.issuer}, which is not a peer of this node`,
+			{
+				remedy: `Run \`gluster peer probe ${name}\` on that node. If it belongs to another cluster, use a token of this one.`,
+			},
+		);
+	await discovery.askNow();
+	const wrongKey = new HekafsError(
+		'HEKAFS_UNAUTHENTICATED',
+		`${nameOf(context, claims.issuer)} does not hold the key that issued the token; it may have rotated its key since`,
+		{remedy: NEW_TOKEN},
+	);
+	const send = async (): Promise<Keyring> => {
+		const pin = (fingerprint: string) => (fingerprint === claims.fingerprint ? undefined : wrongKey);
+		const body = {token, node: node.self, name};
+		const reply = await peers.sendPinned(claims.issuer, pin, PEER_PATHS.join, body, REQUEST_TIMEOUT_MS);
+		return new Keyring(parseJoinReply(reply).records);
+	};
+	try {
+		return await send();
+	} catch (error) {
+		if (errorCodeOf(error) !== 'HEKAFS_KEY_REVOKED') throw error;
+		keys.useKey(await keys.generateKey());
+		return await send();
+	}
+};
+
+const waitUntilMounted = async (
+	{node}: TrustContext,
+	loop: Pick<Loop, 'decision'>,
+	claims: TokenClaims,
+	signal: AbortSignal,
+): Promise<void> => {
+	const deadline = node.ports.now() + MOUNT_LIMIT_MS;
+	while (node.current?.set?.filesystemId !== claims.filesystemId || loop.decision.gate !== 'open') {
+		signal.throwIfAborted();
+		if (node.ports.now() > deadline) {
+			const [reason] = loop.decision.reasons;
+			throw new HekafsError(
+				'HEKAFS_TIMEOUT',
+				`This node has joined, but the filesystem is not mounted yet: ${reason?.text ?? ''}`,
+				{
+					remedy: `hekafsd keeps trying; there is no need to join again. ${reason?.remedy ?? ''}`,
+				},
+			);
+		}
+		await sleep(node.ports, POLL_MS);
+	}
+};
+
+/**
+ * Joins the cluster that issued the token, and returns when its filesystem is writable here. Safe to run again after any interruption.
+ * @returns A sentence for the admin.
+ * @throws HekafsError HEKAFS_USAGE for a mistyped token; HEKAFS_REFUSED for a token of another cluster; the issuer's error (see `admit`);
+ *   HEKAFS_PEER_UNREACHABLE; HEKAFS_TIMEOUT if the node has joined but cannot mount within a minute.
+ */
+export const join = async (
+	context: TrustContext,
+	loop: Pick<Loop, 'decision'>,
+	token: string,
+	asker: Pick<ControlContext, 'progress' | 'signal'>,
+): Promise<string> => {
+	const {node, keys, discovery} = context;
+	const claims = parseToken(token);
+	const hasOtherFilesystem = (): boolean =>
+		node.state !== undefined && node.state.filesystemId !== claims.filesystemId;
+	if (claims.issuer === node.self && !hasOtherFilesystem() && keys.isMember)
+		return 'This node issued the token, and is already a member.';
+	if (hasOtherFilesystem()) await requireUnused(context, claims);
+	asker.progress('Requesting admission');
+	const received = await whileBusy(node, asker, async () => requestAdmission(context, token, claims));
+	await node.ports.atStep?.('join:admitted');
+	const install = async (): Promise<void> => {
+		// Before the keyring: members that saw a second filesystem on this node would refuse writes.
+		if (hasOtherFilesystem()) await abandonUnused(context, claims);
+		await node.ports.atStep?.('join:prepared');
+		keys.commit(received.merge(keys.keyring.records));
+	};
+	// A node without a filesystem of its own need not wait for the control loop, which may be busy trying to mount.
+	await (hasOtherFilesystem() ? node.exclusive(LOCK_WAIT_MS, install) : install());
+	await node.ports.atStep?.('join:installed');
+	asker.progress('Mounting the filesystem');
+	await discovery.refresh();
+	await waitUntilMounted(context, loop, claims, asker.signal);
+	return `Joined the cluster of ${nameOf(context, claims.issuer)}; the filesystem is mounted.`;
+};

@@ -1,0 +1,99 @@
+/** Revokes a member's keys: on `hfs_config remove`, and when the member was detached from glusterd's pool. */
+import {HekafsError} from '../errors.ts';
+import {type Changes} from '../heal/change/changes.ts';
+import {type ControlContext, type ControlResult} from '../http/control.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type NodeState} from '../membership/node-state.ts';
+import {type Member} from '../membership/report.ts';
+import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
+import {
+	distribute,
+	nameOf,
+	otherMembers,
+	requireKeyring,
+	type TrustContext,
+	withoutKeysOf,
+} from './context.ts';
+import {poolsOfServers} from './pool.ts';
+
+/** Revoking a server's key would take its brick out of the quorum. */
+const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =>
+	hasServer(set, uuid) || (pending !== null && hasServer(pending.change.to, uuid));
+
+/**
+ * Retires the node if it is a config server, revokes its keys, and distributes the revocation. Safe to run again.
+ * @returns A text for the admin. `health` is `degraded` if a config server has not confirmed the revocation.
+ * @throws HekafsError HEKAFS_REFUSED for this node itself or one that never joined; HEKAFS_NOT_JOINED; the errors of `Changes.retire`.
+ */
+export const removeMember = async (
+	context: TrustContext,
+	changes: Pick<Changes, 'atRest' | 'retire'>,
+	subject: NodeUuid,
+	asker: Pick<ControlContext, 'progress' | 'signal'>,
+): Promise<ControlResult> => {
+	const {node, keys} = context;
+	if (subject === node.self)
+		throw new HekafsError('HEKAFS_REFUSED', 'A node cannot remove itself', {
+			remedy: 'Run the command on another member.',
+		});
+	await requireKeyring(context);
+	await changes.atRest(asker.progress);
+	const name = nameOf(context, subject);
+	if (node.state !== undefined && isOrBecomesServer(node.state, subject)) {
+		asker.progress(`Retiring the config server ${name}`);
+		await changes.retire({...asker, subject, force: false});
+	} else if (!keys.keyring.keys.some(key => key.node === subject))
+		throw new HekafsError('HEKAFS_REFUSED', `${name} has not joined this cluster`, {
+			remedy: 'List the members with `hfs_config members`.',
+		});
+	await node.ports.atStep?.('remove:retired');
+	keys.commit(withoutKeysOf(keys, subject, 'removed'));
+	await node.ports.atStep?.('remove:committed');
+	const confirmed = await distribute(context);
+	const missed = otherMembers(context).filter(uuid => !confirmed.has(uuid));
+	const lines = [
+		`Removed ${name} and revoked its key. It still has a copy of the files: change the credentials stored in them.`,
+	];
+	if (missed.length > 0)
+		lines.push(
+			`Not reached: ${missed.map(uuid => nameOf(context, uuid)).join(', ')}. They trust ${name} until they next reach a member.`,
+		);
+	const isServerMissed = missed.some(uuid => node.state !== undefined && hasServer(node.state.set, uuid));
+	return {text: lines.join('\n'), ...(isServerMissed && {health: 'degraded'})};
+};
+
+/**
+ * Whether the servers agree that a node has left glusterd's pool. One server alone does not decide: its glusterd may have lost its peers.
+ * @param pools The peers of each server that answered.
+ */
+export const isDetached = (
+	uuid: NodeUuid,
+	set: ServerSet,
+	pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>,
+): boolean => {
+	const without = new Set([...pools].filter(([, pool]) => !pool.has(uuid)).map(([server]) => server));
+	return hasQuorum(set, without) && without.size * 2 > pools.size;
+};
+
+/**
+ * On a config server, revokes the keys of members that were detached. A config server keeps its key until it is retired.
+ * @param peers This node's last result of `gluster peer status`; the servers are asked only if a member is missing from it.
+ * @throws HekafsError HEKAFS_NO_SPACE
+ */
+export const revokeDetached = async (context: TrustContext, peers: readonly Member[]): Promise<void> => {
+	const {node, keys} = context;
+	const candidates = (): readonly NodeUuid[] => {
+		const {state, self} = node;
+		if (state === undefined || !keys.isMember || !hasServer(state.set, self)) return [];
+		return otherMembers(context).filter(
+			uuid => !peers.some(peer => peer.uuid === uuid) && !isOrBecomesServer(state, uuid),
+		);
+	};
+	const missing = candidates();
+	if (missing.length === 0) return;
+	const {set} = node.state!;
+	const pools = await poolsOfServers(context, set);
+	const detached = candidates().filter(uuid => missing.includes(uuid) && isDetached(uuid, set, pools));
+	for (const uuid of detached) keys.commit(withoutKeysOf(keys, uuid, 'detached'));
+	if (detached.length > 0) await distribute(context);
+};

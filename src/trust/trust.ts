@@ -1,0 +1,180 @@
+/** Connects the operations on the keyring to hfs_config, to other nodes' requests, and to the background work of hekafsd. */
+import {HekafsError, inOneLine} from '../errors.ts';
+import {type Changes} from '../heal/change/changes.ts';
+import {type Loop} from '../heal/loop.ts';
+import {
+	type ControlContext,
+	type ControlResult,
+	type MemberOperations,
+	type MemberRow,
+} from '../http/control.ts';
+import {type JoinReply, type JoinRequest, type TrustRequests} from '../http/peer-requests.ts';
+import {answerSync, type SyncReply} from '../keys/keyring-sync.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {EMPTY_KEYRING, type Fingerprint, type KeyRecord} from '../membership/keyring.ts';
+import {type Member} from '../membership/report.ts';
+import {hasServer} from '../membership/server-set.ts';
+import {admit, createToken} from './admit.ts';
+import {auditLines} from './audit.ts';
+import {distribute, nameOf, notJoinedReason, ownName, type TrustContext} from './context.ts';
+import {claimConnections, disconnectRevoked} from './disconnect.ts';
+import {join} from './join.ts';
+import {removeMember, revokeDetached} from './remove.ts';
+import {revokeUnusedKeys, rotateKey} from './rotate.ts';
+
+export interface TrustOptions extends TrustContext {
+	readonly loop: Loop;
+	readonly changes: Changes;
+	readonly backend: 'gluster' | 'local';
+	/** hekafsd's `--run`. */
+	readonly run: string;
+}
+
+export class Trust implements MemberOperations, TrustRequests {
+	readonly #o: TrustOptions;
+	/** The background jobs that are running, and whether each has to run once more. */
+	readonly #jobs = new Map<string, boolean>();
+	#isChangingKey = false;
+	#isStopped = false;
+
+	constructor(options: TrustOptions) {
+		this.#o = options;
+	}
+
+	/** Recovers from an interrupted rotation or revocation. To be called before the control loop starts. */
+	start(): void {
+		const {node, keys} = this.#o;
+		keys.subscribe((before, after) => {
+			for (const {operation, name, member, fingerprint, node: by} of auditLines(after, before))
+				node.ports.log(
+					`keyring: ${operation} ${name} (${member}), key ${fingerprint}, by ${nameOf(this.#o, by)}`,
+				);
+			this.#disconnect();
+		});
+		this.#inBackground('recover the keyring', async () => {
+			// A removed node whose state file was moved away starts over.
+			if (node.state === undefined && !keys.isMember && !keys.keyring.isEmpty) keys.commit(EMPTY_KEYRING);
+			if (revokeUnusedKeys(this.#o)) await distribute(this.#o);
+		});
+		this.#disconnect();
+	}
+
+	stop(): void {
+		this.#isStopped = true;
+	}
+
+	/** To be called after each round of discovery. @param peers Null while glusterd does not answer. */
+	discovered(peers: readonly Member[] | null): void {
+		this.#disconnect();
+		if (peers !== null)
+			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#o, peers));
+	}
+
+	async token({ttlMs}: {readonly ttlMs: number}, {line}: ControlContext): Promise<ControlResult> {
+		this.#requireGluster();
+		line(JSON.stringify(await createToken(this.#o, ttlMs)));
+		return {text: ''};
+	}
+
+	async join({token}: {readonly token: string}, asker: ControlContext): Promise<ControlResult> {
+		return {text: await this.#changeKey(async () => join(this.#o, this.#o.loop, token, asker))};
+	}
+
+	async remove({node}: {readonly node: NodeUuid}, asker: ControlContext): Promise<ControlResult> {
+		this.#requireGluster();
+		return removeMember(this.#o, this.#o.changes, node, asker);
+	}
+
+	async rotateKey(asker: ControlContext): Promise<ControlResult> {
+		const fingerprint = await this.#changeKey(async () => rotateKey(this.#o, asker));
+		return {text: `Rotated the key of this node. New fingerprint: ${fingerprint}`};
+	}
+
+	async members(): Promise<readonly MemberRow[]> {
+		this.#requireGluster();
+		const {node, keys, discovery} = this.#o;
+		const {others, answers} = await discovery.askNow();
+		const {keyring} = keys;
+		const rowOf = (uuid: NodeUuid): MemberRow => {
+			const isLocal = uuid === node.self;
+			const valid = keyring.keysOf(uuid).map(key => key.fingerprint);
+			const isSoleServer = isLocal && node.state !== undefined && notJoinedReason(this.#o) === undefined;
+			const fingerprints = valid.length === 0 && isSoleServer ? [keys.key.fingerprint] : valid;
+			const isUp = isLocal || answers.get(uuid)?.kind === 'report';
+			const absent = keyring.keys.some(key => key.node === uuid) ? 'removed' : 'not-joined';
+			const isServer = node.state !== undefined && hasServer(node.state.set, uuid);
+			return {
+				uuid,
+				name: isLocal ? ownName(uuid) : nameOf(this.#o, uuid),
+				local: isLocal,
+				role: isServer ? 'server' : fingerprints.length > 0 ? 'client' : null,
+				state: fingerprints.length === 0 ? absent : isUp ? 'up' : 'down',
+				fingerprints,
+			};
+		};
+		const uuids = new Set([node.self, ...others, ...keyring.validKeys.map(key => key.node)]);
+		return [...uuids].map(rowOf).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
+	}
+
+	keyring(records: readonly KeyRecord[], client: Fingerprint): SyncReply {
+		return answerSync(this.#o.keys, client, records, this.#o.node.state !== undefined);
+	}
+
+	async admit(request: JoinRequest, certificate: string): Promise<JoinReply> {
+		return admit(this.#o, request, certificate);
+	}
+
+	async pool(): Promise<readonly NodeUuid[]> {
+		return this.#o.discovery.pool();
+	}
+
+	connections(port: number): readonly string[] {
+		return claimConnections(port);
+	}
+
+	#disconnect(): void {
+		this.#inBackground('disconnect revoked nodes', async () => disconnectRevoked(this.#o, this.#o.run));
+	}
+
+	/** Runs a job unless it is running; in that case it runs once more afterwards. */
+	#inBackground(name: string, job: () => Promise<void>): void {
+		const isRunning = this.#jobs.has(name);
+		this.#jobs.set(name, true);
+		if (isRunning) return;
+		void (async () => {
+			while (this.#jobs.get(name) === true && !this.#isStopped) {
+				this.#jobs.set(name, false);
+				await job().catch((error: unknown) =>
+					this.#o.node.ports.log(`could not ${name}: ${inOneLine(error)}`),
+				);
+			}
+			this.#jobs.delete(name);
+		})();
+	}
+
+	/** A rotation revokes all other keys of this node, which would include the new key of a concurrent rotation or join. */
+	async #changeKey<T>(operation: () => Promise<T>): Promise<T> {
+		this.#requireGluster();
+		if (this.#isChangingKey)
+			throw new HekafsError('HEKAFS_BUSY', 'A join or key rotation is already running on this node', {
+				remedy: 'Wait until it has finished, then try again.',
+			});
+		this.#isChangingKey = true;
+		try {
+			return await operation();
+		} finally {
+			this.#isChangingKey = false;
+		}
+	}
+
+	#requireGluster(): void {
+		if (this.#o.backend === 'local')
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				'This hekafsd runs with --backend local, which has no cluster',
+				{
+					remedy: 'Start hekafsd without --backend.',
+				},
+			);
+	}
+}

@@ -1,0 +1,43 @@
+/** Real keys and keyrings for tests. */
+import {mkdtemp, rm, writeFile} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {type Credentials, type TlsFiles} from '../../src/keys/key-store.ts';
+import {generateNodeKey, type NodeKey} from '../../src/keys/node-key.ts';
+import {type NodeUuid} from '../../src/membership/ids.ts';
+import {EMPTY_KEYRING, type Keyring} from '../../src/membership/keyring.ts';
+
+export const NOW = new Date('2026-01-02T03:04:05.000Z');
+
+export const newKey = async (): Promise<NodeKey> => {
+	const directory = await mkdtemp(join(tmpdir(), 'hekafs-key-'));
+	try {
+		return await generateNodeKey(join(directory, 'scratch'));
+	} finally {
+		await rm(directory, {recursive: true});
+	}
+};
+
+/** The keyring with `key` added for `node`. */
+export const withKey = (keyring: Keyring, node: NodeUuid, key: NodeKey, signer: NodeKey): Keyring =>
+	keyring.add({node, name: `n${node.slice(7, 8)}`, certificate: key.certificate}, signer, NOW);
+
+/** A keyring that the first node created, and to which it added the others. */
+export const keyringOf = (...members: ReadonlyArray<readonly [NodeUuid, NodeKey]>): Keyring =>
+	members.reduce((keyring, [node, key]) => withKey(keyring, node, key, members[0]![1]), EMPTY_KEYRING);
+
+/** Credentials that live in memory only. */
+export const credentialsOf = (key: NodeKey, keyring = EMPTY_KEYRING): Credentials & {keyring: Keyring} => ({
+	key,
+	keyring,
+	merge(records) {
+		this.keyring = this.keyring.merge(records);
+	},
+});
+
+/** One key for every brick and client on this machine, for tests and benchmarks that run GlusterFS without hekafsd. */
+export const sharedKeyIn = async (directory: string): Promise<TlsFiles> => {
+	const file = join(directory, 'node.pem');
+	await writeFile(file, (await newKey()).pem, {mode: 0o600});
+	return {identity: file, members: file, memberFile: () => file};
+};

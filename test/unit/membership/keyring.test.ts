@@ -1,0 +1,133 @@
+import test from 'ava';
+import fc from 'fast-check';
+import {EMPTY_KEYRING, keyRecordsSchema, Keyring} from '../../../src/membership/keyring.ts';
+import {keyringOf, newKey, NOW, withKey} from '../../support/keys.ts';
+import {uuidOf} from '../../support/sets.ts';
+
+const keys = await Promise.all(Array.from({length: 8}, newKey));
+const [k1, k2, k3, k4, k5] = keys as [
+	(typeof keys)[0],
+	(typeof keys)[0],
+	(typeof keys)[0],
+	(typeof keys)[0],
+	(typeof keys)[0],
+];
+const [N1, N2, N3, N4] = [uuidOf(1), uuidOf(2), uuidOf(3), uuidOf(4)];
+const base = keyringOf([N1, k1], [N2, k2], [N3, k3]);
+const members = (keyring: Keyring) => keyring.validKeys.map(({node}) => node).toSorted();
+
+test('lists the keys that were added and not revoked', t => {
+	const keyring = base.revoke(k3.fingerprint, 'removed', k1, NOW);
+	t.deepEqual(members(keyring), [N1, N2]);
+	t.deepEqual(
+		[k2, k3, k4].map(key => keyring.ownerOf(key.fingerprint)),
+		[N2, undefined, undefined],
+	);
+	t.deepEqual(keyring.keysOf(N3), []);
+	t.deepEqual(
+		[base.removals, keyring.removals, base.revoke(k3.fingerprint, 'replaced', k1, NOW).removals],
+		[0, 1, 0],
+	);
+	t.deepEqual([EMPTY_KEYRING.isEmpty, base.isEmpty], [true, false]);
+});
+
+test('survives serialization, with valid signatures', t => {
+	const later = withKey(base, N4, k4, k2).revoke(k3.fingerprint, 'detached', k4, NOW);
+	const records = keyRecordsSchema.parse(JSON.parse(JSON.stringify(later.records)));
+	t.is(base.merge(records).digest, later.digest);
+	t.is(later.merge(records), later);
+});
+
+test('ignores records signed by a key that it does not list', t => {
+	t.is(base.merge(withKey(base, N4, k4, k4).records), base);
+	t.is(base.merge(base.revoke(k1.fingerprint, 'removed', k4, NOW).records), base);
+	t.is(EMPTY_KEYRING.merge(base.records), EMPTY_KEYRING);
+});
+
+test('ignores a record whose content or signature was altered', t => {
+	const record = withKey(base, N4, k4, k1).records.at(-1)!;
+	t.not(base.merge([record]), base);
+	for (const change of [
+		{node: N1},
+		{certificate: k5.certificate},
+		{signer: k2.fingerprint},
+		{signature: 'AAAA'},
+	])
+		t.is(base.merge([{...record, ...change}]), base);
+});
+
+test('ignores a record signed by a listed key whose certificate cannot be parsed', t => {
+	const damaged = {...k4, certificate: 'AAAA'};
+	const keyring = withKey(base, N4, damaged, k1);
+	const signer = {...k4, fingerprint: keyring.keysOf(N4)[0]!.fingerprint};
+	t.is(keyring.merge(keyring.revoke(k1.fingerprint, 'removed', signer, NOW).records), keyring);
+});
+
+test('ignores a record that a member signed for another cluster', t => {
+	const other = withKey(keyringOf([N2, k2]), N4, k4, k2);
+	t.is(base.merge(other.records.slice(1)), base);
+});
+
+test('a removed node can sign nothing new, but its earlier records stay valid', t => {
+	const before = withKey(base, N4, k4, k3);
+	const removed = before.revoke(k3.fingerprint, 'removed', k1, NOW);
+	t.deepEqual(members(base.merge(removed.records)), [N1, N2, N4]);
+	t.is(removed.merge(withKey(before, N3, k5, k3).records), removed);
+	t.is(removed.merge(before.revoke(k1.fingerprint, 'removed', k3, NOW).records), removed);
+});
+
+test('a removal voids what the removed node told a stale replica, and all that follows from it', t => {
+	const stale = base.merge(withKey(base, N3, k4, k3).revoke(k2.fingerprint, 'removed', k4, NOW).records);
+	t.deepEqual(members(stale), [N1, N3, N3]);
+	const removed = base.revoke(k3.fingerprint, 'removed', k1, NOW);
+	t.is(removed.merge(stale.records), removed);
+	t.is(stale.merge(removed.records).digest, removed.digest);
+});
+
+test('a stale replica catches up although every key that it knew was replaced', t => {
+	const later = withKey(withKey(base, N4, k4, k1), N4, k5, k4);
+	const replaced = [k1, k3, k4].reduce(
+		(keyring, key) => keyring.revoke(key.fingerprint, 'removed', k5, NOW),
+		later,
+	);
+	t.is(base.merge(replaced.records).digest, replaced.digest);
+	t.is(base.merge(replaced.chainOf(k5.fingerprint)).ownerOf(k5.fingerprint), N4);
+	t.is(replaced.chainOf(k5.fingerprint).length, 3);
+});
+
+test('shows a revoked key nothing after its revocation, and an unknown key nothing at all', t => {
+	const removed = base.revoke(k3.fingerprint, 'removed', k1, NOW);
+	const later = withKey(removed, N4, k4, k1);
+	t.deepEqual(later.recordsFor(k2.fingerprint), later.records);
+	t.deepEqual(later.recordsFor(k3.fingerprint), removed.records);
+	t.deepEqual(later.recordsFor(k5.fingerprint), []);
+});
+
+test('replicas converge after concurrent joins and a removal, in any order of merges', t => {
+	const replica = fc.integer({min: 0, max: 2});
+	const step = fc.oneof(
+		fc.record({kind: fc.constant('merge'), at: replica, from: replica}),
+		fc.record({kind: fc.constantFrom('add', 'remove'), at: replica, from: replica}),
+	);
+	fc.assert(
+		fc.property(fc.array(step, {maxLength: 12}), steps => {
+			const replicas = [base, base, base];
+			let unused = 3;
+			for (const {kind, at, from} of steps) {
+				const [own, key, added] = [replicas[at]!, keys[at]!, keys[unused]];
+				if (kind === 'merge') replicas[at] = own.merge(replicas[from]!.records);
+				else if (own.ownerOf(key.fingerprint) === undefined) continue;
+				else if (kind === 'add' && added !== undefined)
+					replicas[at] = withKey(own, uuidOf(++unused), added, key);
+				else if (at < 2 && own.ownerOf(k3.fingerprint) !== undefined)
+					replicas[at] = own.revoke(k3.fingerprint, 'removed', key, NOW);
+			}
+			for (let round = 0; round < 2; round++)
+				for (const at of [0, 1, 2])
+					for (const other of replicas) replicas[at] = replicas[at]!.merge(other.records);
+			return replicas.every(({digest}) => digest === replicas[0]!.digest);
+		}),
+		{numRuns: 200},
+	);
+	t.is(new Keyring(base.records.toReversed()).digest, base.digest);
+});
