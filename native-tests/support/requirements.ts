@@ -90,6 +90,7 @@ const CHECKS = {
 		missing: 'ansible-playbook (package ansible-core)',
 		check: () => hasProgram('ansible-playbook'),
 	},
+	tcpdump: {missing: 'tcpdump', check: () => hasProgram('tcpdump')},
 	nft: {missing: 'nft (package nftables)', check: () => hasProgram('nft')},
 	network: {missing: 'ip (package iproute2)', check: () => hasProgram('ip')},
 } as const;

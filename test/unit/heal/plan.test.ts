@@ -46,11 +46,11 @@ test('found: the first server, nobody else has one', t => {
 	t.deepEqual(result.to, setOf(1, [1]));
 	t.is(result.from, undefined);
 	t.deepEqual(result.steps[1], {kind: 'startBricks', servers: [], fresh: true});
-	t.like(result.steps[4], {record: recordOf(setOf(1, [1]))});
-	t.like(result.steps[5], {marker: {...serverOf(1), since: 1, filesystemId: FS}});
+	t.like(result.steps[3], {record: recordOf(setOf(1, [1]))});
+	t.like(result.steps[4], {marker: {...serverOf(1), since: 1, filesystemId: FS}});
 	t.regex(result.warnings[0]!, /only copy/);
 	const alone = planFound({...observationOf(1, null), members: []}, request);
-	t.regex(alone.kind === 'plan' ? alone.warnings[0]! : '', /alone .* gives way/);
+	t.regex(alone.kind === 'plan' ? alone.warnings[0]! : '', /alone .*hfs_config join/);
 });
 
 test('found: refused while a member can’t be asked, unless the operator says so', t => {
@@ -59,6 +59,14 @@ test('found: refused while a member can’t be asked, unless the operator says s
 		t.regex(refusal(planFound(o, request)), /^HEKAFS_REFUSED.*can't be asked: h3 .*--found/);
 		t.is(planFound(o, {...request, found: true}).kind, 'plan');
 	}
+});
+
+test('found: refused beside a cluster that this node has not joined, unless the operator says so', t => {
+	const beside = (has: 'nothing' | 'keyring') =>
+		withAnswers(observationOf(1, null), [3, {kind: 'untrusted', problem: '', has}]);
+	t.regex(refusal(planFound(beside('keyring'), request)), /^HEKAFS_NOT_JOINED.*h3 .*hfs_config join TOKEN/);
+	t.is(planFound(beside('keyring'), {...request, found: true}).kind, 'plan');
+	t.is(planFound(beside('nothing'), request).kind, 'plan');
 });
 
 test('found: a peer without a UUID counts as one that can’t be asked', t => {
@@ -385,7 +393,9 @@ test('retire: the first of two, refused where it would be wrong', t => {
 	);
 	// Who can't be asked may know a newer set.
 	t.regex(refusal(retire(withAnswers(halved, [1, silent], [3, silent]), 1, true)), /can't be asked.*: h3 /);
-	t.regex(refusal(retire({...halved, unidentified: ['h4']}, 1, true)), /can't be asked.*: h4/);
+	const strangers = halved.members!.map(member => ({...member, joined: member.uuid !== uuidOf(3)}));
+	const withStranger = {...withAnswers(halved, [1, silent], [3, silent]), members: strangers};
+	t.is(retire(withStranger, 1, true).kind, 'plan', 'a peer that has not joined knows no set');
 	t.regex(refusal(retire({...halved, members: null}, 1, true)), /members of the cluster are not known/);
 	const member = {...withoutServer(observationOf(4, two), two, 1), verdict: unknown, up: uuids()};
 	t.regex(refusal(retire(member, 1, true)), /Run it on h2 /);
@@ -410,7 +420,7 @@ test('every kind of step has a sentence of its own', t => {
 				step.kind,
 				describeStep(step, uuid => `<${uuid.slice(0, 8)}>`),
 			);
-	t.is(sentences.size, 22, 'every kind of step is in one of the plans');
+	t.is(sentences.size, 21, 'every kind of step is in one of the plans');
 	t.is(new Set(sentences.values()).size, sentences.size);
 	for (const sentence of sentences.values()) t.regex(sentence, /^[a-z][^\n]+[^.]$/);
 	t.is(

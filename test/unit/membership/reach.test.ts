@@ -22,9 +22,8 @@ test('an answer comes through as it was; what an admin may paste has a strict fo
 	t.is(parseReachAnswer(null), undefined);
 });
 
-test('a question names the node that asks and one to four ports', t => {
+test('a question names one to four ports', t => {
 	const isQuestion = (value: unknown): boolean => reachRequestSchema.safeParse(value).success;
-	t.true(isQuestion({from: NODE_A, ports: [8080, 24_100]}));
-	for (const ports of [[], [0], [1, 2, 3, 4, 5], ['8080']]) t.false(isQuestion({from: NODE_A, ports}));
-	t.false(isQuestion({from: 'alpha', ports: [1]}));
+	t.true(isQuestion({ports: [8080, 24_100]}));
+	for (const ports of [[], [0], [1, 2, 3, 4, 5], ['8080']]) t.false(isQuestion({ports}));
 });

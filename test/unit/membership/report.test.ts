@@ -38,7 +38,7 @@ test('control characters of foreign text are replaced', t => {
 });
 
 const spoiled: ReadonlyArray<readonly [string, object]> = [
-	['another format', {format: 2}],
+	['the format of version 0.2', {format: 1}],
 	['no node', {node: undefined}],
 	['a node that is no UUID', {node: {uuid: 'h1', hostname: 'h1'}}],
 	['a set of another filesystem', {filesystemId: filesystemOf(2)}],
