@@ -25,11 +25,11 @@ nativeTest(
 			'-Z',
 			'root',
 			'-U',
-			'--immediate-mode',
 			'-B',
 			'65536',
 			'-w',
 			'/srv/capture',
+			'not net 127.0.0.0/8',
 		]);
 		await capture.waitForOutput(/listening on/);
 		await config(h1, 'serve');

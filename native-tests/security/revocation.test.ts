@@ -125,7 +125,7 @@ nativeTest(
 		await config(h2, 'remount');
 		await thief.powerOff();
 
-		t.regex(await config(h1, 'remove', 'h3').catch(String), /Removed h3[^]*Not reached: h4/);
+		t.regex(await config(h1, 'remove', 'h3'), /Removed h3[^]*Not reached: h4/);
 		t.is((await statusOf(h1)).set?.servers.length, 2);
 		await untilRevoked(h3, 'removed');
 		await h4.powerOn();

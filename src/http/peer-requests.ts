@@ -85,6 +85,8 @@ export interface TrustRequests {
 	admit(request: JoinRequest, certificate: string): Promise<JoinReply>;
 	/** The peers that this node's glusterd lists now. */
 	pool(): Promise<readonly NodeUuid[]>;
+	/** Retires this node as a config server, because `from` is about to remove it. */
+	retire(from: NodeUuid, signal: AbortSignal): Promise<void>;
 	/** The TCP connections that root on this node has to a port on other nodes. */
 	connections(port: number): readonly string[];
 }
@@ -104,6 +106,7 @@ export const PEER_PATHS = {
 	keyring: KEYRING_PATH,
 	join: '/v1/peer/join',
 	pool: '/v1/peer/pool',
+	retire: '/v1/peer/retire',
 	connections: '/v1/peer/connections',
 } as const;
 

@@ -253,6 +253,7 @@ const peerRoutes = ({peers, trust, report}: RouteHandlers): readonly Route[] => 
 		route(PEER_PATHS.reach, async (body, {from, signal}) =>
 			peers.reach({...parseReachRequest(body), from}, {signal}),
 		),
+		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
 		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),
 		{

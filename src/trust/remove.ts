@@ -2,6 +2,7 @@
 import {HekafsError} from '../errors.ts';
 import {type Changes} from '../heal/change/changes.ts';
 import {type ControlContext, type ControlResult} from '../http/control.ts';
+import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
@@ -19,6 +20,31 @@ import {poolsOfServers} from './pool.ts';
 /** Revoking a server's key would take its brick out of the quorum. */
 const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =>
 	hasServer(set, uuid) || (pending !== null && hasServer(pending.change.to, uuid));
+
+/** Longer than the other node works on a request. */
+const RETIRE_TIMEOUT_MS = 65_000;
+
+/** A live server must retire itself, so that it hands over what only its brick has. A dead one is retired from here. */
+const retireServer = async (
+	{node, peers}: TrustContext,
+	changes: Pick<Changes, 'atRest' | 'retire'>,
+	subject: NodeUuid,
+	isAlive: boolean,
+	asker: Pick<ControlContext, 'progress' | 'signal'>,
+): Promise<void> => {
+	if (!isAlive) {
+		await changes.retire({...asker, subject, force: false});
+		return;
+	}
+	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(() => undefined, (error: unknown) => error);
+	// The server set decides, not the answer: the answer may have been lost, or be false.
+	await changes.atRest(asker.progress);
+	if (node.state !== undefined && isOrBecomesServer(node.state, subject))
+		throw new HekafsError('HEKAFS_REFUSED', 'The config server did not retire, so its key is still valid', {
+			cause: failure,
+			remedy: 'Run the command again when `hfs_config status` says healthy. If the node is compromised, disconnect it first.',
+		});
+};
 
 /**
  * Retires the node if it is a config server, revokes its keys, and distributes the revocation. Safe to run again.
@@ -38,10 +64,11 @@ export const removeMember = async (
 		});
 	await requireKeyring(context);
 	await changes.atRest(asker.progress);
+	const {answers} = await context.discovery.askNow();
 	const name = nameOf(context, subject);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject)) {
 		asker.progress(`Retiring the config server ${name}`);
-		await changes.retire({...asker, subject, force: false});
+		await retireServer(context, changes, subject, answers.get(subject)?.kind === 'report', asker);
 	} else if (!keys.keyring.keys.some(key => key.node === subject))
 		throw new HekafsError('HEKAFS_REFUSED', `${name} has not joined this cluster`, {
 			remedy: 'List the members with `hfs_config members`.',

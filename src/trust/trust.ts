@@ -128,6 +128,12 @@ export class Trust implements MemberOperations, TrustRequests {
 		return this.#o.discovery.pool();
 	}
 
+	async retire(from: NodeUuid, signal: AbortSignal): Promise<void> {
+		const {node, changes} = this.#o;
+		node.ports.log(`retiring, because ${nameOf(this.#o, from)} removes this node`);
+		await changes.retire({subject: node.self, force: false, signal, progress: () => undefined});
+	}
+
 	connections(port: number): readonly string[] {
 		return claimConnections(port);
 	}
