@@ -1,12 +1,18 @@
 /**
  * Clients that wait for a lock (SETLKW). They may wait for hours, so they occupy no thread each: their requests are parked, and one worker,
  * the waiter, tries them in turn.
+ *
+ * The waiter's attempts and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor displace
+ * those of other users.
  */
 import type {Control} from './control.ts';
+import {type AnswerError} from './interrupts.ts';
 import {createQueueBuffers, type QueueBuffers, RequestQueue, type DequeuedRequest} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
+import {type RequestBuffer} from './wire/request.ts';
+import {ERRNO} from '../posix/errno.ts';
 
-/** At most this many clients can wait at the same time; more get ENOLCK. */
+/** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
 const PARKED_MAX = 4096;
 /** A SETLKW: the header and fuse_lk_in, with room for extensions. */
 const SLOT_BYTES = 256;
@@ -55,6 +61,8 @@ export class LockWaits {
 	readonly #control: Control;
 	readonly #slot: number;
 	readonly #cells: Int32Array;
+	/** The user whose request was tried last; -1 makes the first round start at uid 0. */
+	#lastUid = -1;
 
 	constructor(control: Control, buffers: LockWaitBuffers, slot: number) {
 		this.#control = control;
@@ -71,18 +79,42 @@ export class LockWaits {
 	}
 
 	/**
-	 * Becomes the waiter unless there is one. Returns when no client waits any more, or at the session's end.
-	 * @param attempt tries a parked request; parks it again, or answers it and returns true
-	 * @param take takes the next request into the worker's own buffer
+	 * Parks a request whose lock is taken. If the table is full, a request of the user with the most waits makes room.
+	 * @param uid The user who sent the request.
+	 * @param sinceMs When the request was read from /dev/fuse, by `Control.now`.
+	 * @param answer Called with -ENOLCK for each evicted request.
+	 * @returns false if the table is full and `uid` already has its share; the caller must then answer the request.
 	 */
-	serve(take: () => DequeuedRequest | undefined, attempt: (taken: DequeuedRequest) => boolean): void {
+	park(
+		request: Pick<RequestBuffer, 'memory' | 'length' | 'opcode' | 'uniqueLow' | 'uniqueHigh'>,
+		uid: number,
+		sinceMs: number,
+		answer: AnswerError,
+	): boolean {
+		const {memory, length, opcode, uniqueLow, uniqueHigh} = request;
+		if (length > SLOT_BYTES) return false;
+		// A loop, because another worker may take the freed slot first.
+		while (!this.parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) {
+			const evicted = this.parked.evictFor(uid);
+			if (evicted === undefined) return false;
+			answer(evicted.uniqueLow, evicted.uniqueHigh, -ERRNO.ENOLCK);
+		}
+		return true;
+	}
+
+	/**
+	 * Becomes the waiter unless there is one. Returns when no client waits any more, or at the session's end.
+	 * @param into the worker's own buffer, into which each request is copied before its attempt
+	 * @param attempt tries a parked request; parks it again, or answers it and returns true
+	 */
+	serve(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): void {
 		const cells = this.#cells;
 		const goOn = (): boolean =>
 			this.parked.count > 0 && this.#control.ended === undefined && !this.#control.isPaused;
 		while (goOn() && Atomics.compareExchange(cells, WAITER, 0, this.#slot + 1) === 0) {
 			for (let pauseMs = FIRST_PAUSE_MS; goOn();) {
 				const before = Atomics.load(cells, EVENTS);
-				const progress = this.#round(take, attempt);
+				const progress = this.#round(into, attempt);
 				const woken = Atomics.wait(cells, EVENTS, before, pauseMs) !== 'timed-out';
 				pauseMs = progress || woken ? FIRST_PAUSE_MS : Math.min(pauseMs * 2, LONGEST_PAUSE_MS);
 			}
@@ -90,12 +122,13 @@ export class LockWaits {
 		}
 	}
 
-	/** Tries each parked request once. @returns whether one was answered */
-	#round(take: () => DequeuedRequest | undefined, attempt: (taken: DequeuedRequest) => boolean): boolean {
+	/** Makes as many attempts as there are parked requests, round-robin by user. @returns whether one was answered */
+	#round(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): boolean {
 		let progress = false;
 		for (let left = this.parked.count; left > 0; left--) {
-			const taken = take();
+			const taken = this.parked.pop(into, this.#lastUid);
 			if (taken === undefined) break;
+			this.#lastUid = taken.uid;
 			if (attempt(taken)) progress = true;
 		}
 		return progress;

@@ -2,7 +2,7 @@
  * The shared queue of requests that no worker may run yet: slots in shared memory, taken in order. The lock is never held during a system
  * call or a copy of data.
  */
-import {OPCODE} from './wire/abi.ts';
+import {IN_HEADER_SIZE, OPCODE} from './wire/abi.ts';
 
 /** Header cells. */
 const LOCK = 0;
@@ -21,7 +21,11 @@ const UNIQUE_LOW = 2;
 const UNIQUE_HIGH = 3;
 const REQUEST_OPCODE = 4;
 const CLIENT = 5;
-const META_CELLS = 6;
+const UID = 6;
+const META_CELLS = 7;
+
+/** Offset of `uid` in struct fuse_in_header. */
+const UID_OFFSET = 24;
 
 /** A queue that does not move for so long hangs with the mount. */
 const MOVES_WITHIN_MS = 250;
@@ -72,6 +76,8 @@ export interface DequeuedRequest {
 	readonly length: number;
 	/** When it was read from the device, on the control's clock. */
 	readonly readAtMs: number;
+	/** The user who sent it. */
+	readonly uid: number;
 }
 
 /** A view of the queue; any thread. */
@@ -178,6 +184,7 @@ export class RequestQueue {
 		cells[meta + UNIQUE_HIGH] = uniqueHigh;
 		cells[meta + REQUEST_OPCODE] = opcode;
 		cells[meta + CLIENT] = client;
+		cells[meta + UID] = length < IN_HEADER_SIZE ? 0 : message.readInt32LE(UID_OFFSET);
 		this.#bytes.set(message.subarray(0, length), slot * this.#slotSize);
 		this.#lock();
 		const count = cells[COUNT]!;
@@ -198,8 +205,30 @@ export class RequestQueue {
 		Atomics.notify(this.#cells, COUNT);
 	}
 
-	/** Takes the oldest request and copies it to the start of `into`. */
-	pop(into: Buffer): DequeuedRequest | undefined {
+	/** With the lock held: the uid of the entry at a position. */
+	#uidAt(position: number): number {
+		return this.#cells[this.#meta(this.#cells[this.#order(position)]!) + UID]! >>> 0;
+	}
+
+	/** With the lock held: the position of the oldest entry of the next higher uid, wrapping around to the lowest. */
+	#positionAfter(uid: number): number {
+		let best = 0;
+		let bestDistance = Infinity;
+		for (let position = 0, count = this.#cells[COUNT]!; position < count; position++) {
+			const distance = (this.#uidAt(position) - uid - 1) >>> 0;
+			if (distance >= bestDistance) continue;
+			best = position;
+			bestDistance = distance;
+		}
+		return best;
+	}
+
+	/**
+	 * Takes the oldest request and copies it to the start of `into`.
+	 * @param afterUid Selects round-robin by user: takes the oldest request of the user whose uid follows this one, cyclically.
+	 * @returns undefined if the queue is empty.
+	 */
+	pop(into: Buffer, afterUid?: number): DequeuedRequest | undefined {
 		const cells = this.#cells;
 		if (this.count === 0) return undefined;
 		this.#lock();
@@ -207,7 +236,9 @@ export class RequestQueue {
 			this.#unlock();
 			return undefined;
 		}
-		const slot = this.#pull(0);
+		const position = afterUid === undefined ? 0 : this.#positionAfter(afterUid);
+		const uid = this.#uidAt(position);
+		const slot = this.#pull(position);
 		this.#unlock();
 		const length = cells[this.#meta(slot) + LENGTH]!;
 		const readAtMs = cells[this.#meta(slot) + READ_AT]!;
@@ -217,7 +248,37 @@ export class RequestQueue {
 		Atomics.add(cells, TAKEN, 1);
 		this.#unlock();
 		Atomics.notify(cells, TAKEN);
-		return {length, readAtMs};
+		return {length, readAtMs, uid};
+	}
+
+	/**
+	 * Makes room for a request of `uid` by removing the last request of the user who has the most. Removes nothing unless that user has
+	 * at least two more than `uid`, so two users never evict each other in turn.
+	 * @returns The ID of the removed request, which the caller must answer; undefined if none was removed.
+	 */
+	evictFor(uid: number): {readonly uniqueLow: number; readonly uniqueHigh: number} | undefined {
+		const cells = this.#cells;
+		const counts = new Map<number, number>();
+		let most = 0;
+		let victim = 0;
+		let evicted: ReturnType<RequestQueue['evictFor']>;
+		this.#lock();
+		for (let position = 0; position < cells[COUNT]!; position++) {
+			const owner = this.#uidAt(position);
+			const count = (counts.get(owner) ?? 0) + 1;
+			counts.set(owner, count);
+			if (count < most) continue;
+			most = count;
+			victim = position;
+		}
+		if (most >= (counts.get(uid) ?? 0) + 2) {
+			const slot = this.#pull(victim);
+			const meta = this.#meta(slot);
+			evicted = {uniqueLow: cells[meta + UNIQUE_LOW]!, uniqueHigh: cells[meta + UNIQUE_HIGH]!};
+			this.#releaseSlot(slot);
+		}
+		this.#unlock();
+		return evicted;
 	}
 
 	/** The opcode and the client's thread, as given to `push`; undefined when the request is not here. */

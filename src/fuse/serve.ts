@@ -228,9 +228,8 @@ class ServingThread {
 	#waitForLocks(): void {
 		if (this.#waits.parked.count === 0) return;
 		this.#turn.letGo();
-		const {memory} = this.#request;
 		this.#waits.serve(
-			() => this.#waits.parked.pop(memory),
+			this.#request.memory,
 			({length, readAtMs}: DequeuedRequest) =>
 				this.#request.parse(length) !== undefined || this.#executeRecorded(readAtMs),
 		);
@@ -276,9 +275,9 @@ class ServingThread {
 
 	/** Parks the present request, which waits for a lock. */
 	#park(sinceMs: number): void {
-		const {memory, length, opcode, uniqueLow, uniqueHigh} = this.#request;
-		const {parked} = this.#waits;
-		if (!parked.push(memory, length, opcode, uniqueLow, uniqueHigh, sinceMs)) this.#answer(-ERRNO.ENOLCK);
+		const {uid} = this.#dispatcher.caller;
+		if (!this.#waits.park(this.#request, uid, sinceMs, this.#interruptible.answer))
+			this.#answer(-ERRNO.ENOLCK);
 	}
 
 	#deliver(result: number): void {

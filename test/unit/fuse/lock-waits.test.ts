@@ -1,0 +1,80 @@
+import test from 'ava';
+import {Control, createControlBuffer} from '../../../src/fuse/control.ts';
+import {createLockWaitBuffers, LockWaits} from '../../../src/fuse/lock-waits.ts';
+import {OPCODE} from '../../../src/fuse/wire/abi.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
+
+const ROOT = 0;
+const ALICE = 1000;
+/** Negative as a signed 32-bit number. */
+const BOB = 0xffff_fffe;
+
+const setUp = () => {
+	const buffers = createLockWaitBuffers();
+	const waits = new LockWaits(new Control(createControlBuffer(1)), buffers, 0);
+	const uids: number[] = [];
+	const evicted: Array<{uid: number; error: number}> = [];
+	const park = (id: number): boolean => {
+		const memory = Buffer.alloc(88);
+		memory.writeUInt32LE(id, 8);
+		memory.writeUInt32LE(uids[id]!, 24);
+		const request = {memory, length: memory.length, opcode: OPCODE.SETLKW, uniqueLow: id, uniqueHigh: 0};
+		return waits.park(request, uids[id]!, 0, (low, _high, error) => evicted.push({uid: uids[low]!, error}));
+	};
+	return {
+		capacity: buffers.parked.slots,
+		evicted,
+		/** Sends new requests. @returns how many of them were parked */
+		wait: (uid: number, count = 1): number =>
+			Array.from({length: count}, () => park(uids.push(uid) - 1)).filter(Boolean).length,
+		/** Runs the waiter. The first `refusals` attempts fail, the others succeed. @returns the attempts, in order */
+		serve: (refusals: number): Array<{id: number; uid: number}> => {
+			const attempts: Array<{id: number; uid: number}> = [];
+			const into = Buffer.alloc(256);
+			waits.serve(into, () => {
+				const id = into.readUInt32LE(8);
+				return attempts.push({id, uid: uids[id]!}) > refusals || !park(id);
+			});
+			return attempts;
+		},
+	};
+};
+
+test('retries each user once per cycle, however many waits another user has', t => {
+	const {wait, serve} = setUp();
+	wait(ALICE, 3000);
+	wait(BOB, 2);
+	wait(ROOT);
+	const order = serve(9).map(({uid}) => uid);
+	t.deepEqual(order.slice(0, 9), [ROOT, ALICE, BOB, ROOT, ALICE, BOB, ROOT, ALICE, BOB]);
+});
+
+test("retries all of one user's waits in order", t => {
+	const {wait, serve} = setUp();
+	wait(ALICE, 3);
+	wait(ROOT);
+	const attempts = serve(12).filter(({uid}) => uid === ALICE);
+	t.deepEqual(
+		attempts.map(({id}) => id),
+		[0, 1, 2, 0, 1, 2, 0, 1, 2],
+	);
+});
+
+test('a full table evicts from the user with the most waits', t => {
+	const {capacity, evicted, wait, serve} = setUp();
+	t.is(wait(ALICE, capacity - 1), capacity - 1);
+	t.is(wait(BOB), 1);
+	t.is(wait(ALICE), 0);
+	t.is(wait(ROOT), 1);
+	t.deepEqual(evicted, [{uid: ALICE, error: -ERRNO.ENOLCK}]);
+	t.is(serve(0).length, capacity, 'every other request is still parked');
+});
+
+test('eviction stops at equal shares', t => {
+	const {capacity, evicted, wait} = setUp();
+	wait(ALICE, capacity - 1);
+	wait(ROOT);
+	t.is(wait(BOB, capacity / 2 + 5), capacity / 2 - 1);
+	t.is(wait(ALICE), 0);
+	t.true(evicted.every(({uid}) => uid === ALICE));
+});
