@@ -140,6 +140,7 @@ const SENTINEL_TEXTS: Record<(typeof SENTINELS)[number]['name'], string> = {
 
 /** A change that is safe beside those of other nodes, for sh. */
 export const LOCKED_UPDATE: readonly string[] = [
+	'(umask 077; : >>/etc/hekafs/tenants/.lock) || exit',
 	'exec 9>>/etc/hekafs/tenants/.lock && flock 9 || exit',
 	'cd /etc/hekafs/tenants/acme && uid=$(cat uid) || exit',
 	'echo $((uid + 1)) >.uid.new || exit',
@@ -218,7 +219,7 @@ export const overviewPage: Page = {
 				),
 				code(...LOCKED_UPDATE),
 				text(
-					'The lock ends with the script, also when its node dies. Lock a regular file, which is made if it is missing, and never remove or replace it. Never lock a directory: the kernel keeps that lock on its own node, so two nodes both get it.',
+					'The lock ends with the script, also when its node dies. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel keeps that lock on its own node, so two nodes both get it.',
 				),
 			],
 		],

@@ -1,5 +1,7 @@
-import {execFile, spawnSync} from 'node:child_process';
-import {readFileSync} from 'node:fs';
+import {execFile, execFileSync, spawnSync} from 'node:child_process';
+import {mkdtempSync, readFileSync, rmSync, statSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {leafCommands} from '../../../src/commands/manual/model.ts';
@@ -7,6 +9,7 @@ import {
 	configModel,
 	configProgram,
 	daemonModel,
+	LOCKED_UPDATE,
 	manualPages,
 	MOUNT_EXITS,
 	overviewPage,
@@ -131,6 +134,27 @@ test('the commands by which hekafs(7) makes a cluster are those of the tour, whi
 	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
 	for (const command of commands) t.true(tour.includes(`\nh1# ${command}\n`), command);
 });
+
+const tourLockCommands = (): readonly string[] =>
+	[
+		...readFileSync(new URL('../../../../docs/TOUR.md', import.meta.url), 'utf8').matchAll(
+			/^h\d# (.*\/\.lock\b.*)$/gm,
+		),
+	].map(([, command]) => command!);
+
+for (const [where, commands] of [
+	['hekafs(7)', LOCKED_UPDATE],
+	['the tour', tourLockCommands()],
+] as const)
+	test(`the flock recipe of ${where} creates a 0600 lock file and leaves the data readable`, t => {
+		const root = mkdtempSync(join(tmpdir(), 'hekafs-recipe-'));
+		t.teardown(() => rmSync(root, {recursive: true}));
+		const setup = ['umask 022', 'mkdir -p tenants/acme', 'echo 1 >tenants/acme/uid'];
+		const script = [...setup, ...commands].join('\n').replaceAll('/etc/hekafs', root);
+		execFileSync('sh', ['-ec', script], {cwd: root});
+		t.is(statSync(join(root, 'tenants/.lock')).mode & 0o777, 0o600);
+		t.is(statSync(join(root, 'tenants/acme/uid')).mode & 0o777, 0o644);
+	});
 
 test('hekafs(7) names every reason', t => {
 	for (const code of REASON_CODES) t.true(page('hekafs.7').includes(code), code);
