@@ -33,8 +33,8 @@ import {
 import {direntSize, type ReplyBuffer} from './wire/reply.ts';
 import {type RequestBuffer} from './wire/request.ts';
 
-/** fuse_lk_in. */
-const lockOf = (r: RequestBuffer): LockRequest => ({
+/** Decodes the struct fuse_lk_in of a GETLK, SETLK or SETLKW request. */
+export const lockOf = (r: RequestBuffer): LockRequest => ({
 	fh: r.fh,
 	owner: r.uint64(48),
 	start: r.uint64(56),

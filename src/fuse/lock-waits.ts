@@ -6,10 +6,18 @@
  * those of other users.
  */
 import type {Control} from './control.ts';
+import {lockOf} from './dispatch.ts';
+import {type LockRequest} from './filesystem.ts';
 import {type AnswerError} from './interrupts.ts';
-import {createQueueBuffers, type QueueBuffers, RequestQueue, type DequeuedRequest} from './queue.ts';
+import {
+	createQueueBuffers,
+	type QueueBuffers,
+	RequestQueue,
+	type DequeuedRequest,
+	UID_OFFSET,
+} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
-import {type RequestBuffer} from './wire/request.ts';
+import {RequestBuffer} from './wire/request.ts';
 import {ERRNO} from '../posix/errno.ts';
 
 /** At most this many clients can wait at the same time. Beyond that, the user with the most waits gets ENOLCK. */
@@ -44,6 +52,23 @@ export const createLockWaitBuffers = (): LockWaitBuffers => ({
 /** Main thread, after a thread has ended: lets another worker become the waiter. */
 export const leaveWaiter = (buffers: LockWaitBuffers, slot: number): void => {
 	Atomics.compareExchange(new Int32Array(buffers.waiter), WAITER, slot + 1, 0);
+};
+
+/** A client that waits for a lock on the inode `nodeid`. */
+export interface LockWaiter extends Pick<LockRequest, 'flock' | 'type' | 'pid'> {
+	readonly nodeid: number;
+	readonly uid: number;
+}
+
+/** Lists the parked requests. One that the waiter is retrying at this moment is not in the table, and is missing from the result. */
+export const listLockWaiters = (parked: RequestQueue): LockWaiter[] => {
+	const request = new RequestBuffer(SLOT_BYTES);
+	return parked.snapshot().flatMap(message => {
+		request.memory.set(message);
+		if (request.parse(message.length) !== undefined || request.opcode !== OPCODE.SETLKW) return [];
+		const {flock, type, pid} = lockOf(request);
+		return [{nodeid: request.nodeid, uid: request.uint32(UID_OFFSET), flock, type, pid}];
+	});
 };
 
 /** Requests that may release a lock. */

@@ -1,6 +1,6 @@
 /**
  * The shared queue of requests that no worker may run yet: slots in shared memory, taken in order. The lock is never held during a system
- * call or a copy of data.
+ * call or, except in `snapshot`, a copy of data.
  */
 import {IN_HEADER_SIZE, OPCODE} from './wire/abi.ts';
 
@@ -25,7 +25,7 @@ const UID = 6;
 const META_CELLS = 7;
 
 /** Offset of `uid` in struct fuse_in_header. */
-const UID_OFFSET = 24;
+export const UID_OFFSET = 24;
 
 /** A queue that does not move for so long hangs with the mount. */
 const MOVES_WITHIN_MS = 250;
@@ -279,6 +279,19 @@ export class RequestQueue {
 		}
 		this.#unlock();
 		return evicted;
+	}
+
+	/** Copies all requests without removing them. Holds the lock while copying, so use it only on a queue of small requests. */
+	snapshot(): Buffer[] {
+		const cells = this.#cells;
+		this.#lock();
+		const requests = Array.from({length: cells[COUNT]!}, (_, position) => {
+			const slot = cells[this.#order(position)]!;
+			const start = slot * this.#slotSize;
+			return Buffer.from(this.#bytes.subarray(start, start + cells[this.#meta(slot) + LENGTH]!));
+		});
+		this.#unlock();
+		return requests;
 	}
 
 	/** The opcode and the client's thread, as given to `push`; undefined when the request is not here. */

@@ -26,7 +26,7 @@ import {
 	type SessionPlaces,
 	takeAll,
 } from './killed-session.ts';
-import {createLockWaitBuffers} from './lock-waits.ts';
+import {createLockWaitBuffers, listLockWaiters, type LockWaiter} from './lock-waits.ts';
 import {Notifier} from './notifier.ts';
 import {WorkerPool} from './pool.ts';
 import {createQueueBuffers, RequestQueue} from './queue.ts';
@@ -137,6 +137,8 @@ export interface Session extends AsyncDisposable {
 	readonly closed: Promise<EndReason>;
 	readonly notifier: Notifier;
 	stats(): SessionStats;
+	/** The clients that wait for a lock, as `listLockWaiters`. */
+	lockWaiters(): readonly LockWaiter[];
 	/** Counts of the answers since the start, by opcode. */
 	tallied(): readonly Tallied[];
 	/**
@@ -293,6 +295,10 @@ class FuseSession implements Session {
 			refused: this.#control.refused,
 			stuckWorkers: this.#stuckWorkers,
 		};
+	}
+
+	lockWaiters(): readonly LockWaiter[] {
+		return listLockWaiters(this.#parked);
 	}
 
 	tallied(): readonly Tallied[] {

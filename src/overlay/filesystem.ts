@@ -24,6 +24,7 @@ import {attributeOperations, xattrOperations} from './passthrough/attributes.ts'
 import {dataOperations} from './passthrough/data.ts';
 import {directoryOperations} from './passthrough/directories.ts';
 import {fileOperations} from './passthrough/files.ts';
+import {recordOpeners} from './locks/list-locks.ts';
 import {lockOperations} from './passthrough/locks.ts';
 import {nameOperations} from './passthrough/names.ts';
 import {Recorder} from './recorder.ts';
@@ -186,7 +187,7 @@ const passthrough = ({tables}: FilesystemOptions, ctx: Context): Omit<Filesystem
 	return {
 		...attributeOperations(ctx),
 		...nameOperations(ctx),
-		...fileOperations(ctx),
+		...recordOpeners(fileOperations(ctx), ctx.held),
 		...dataOperations(ctx),
 		...directoryOperations(ctx),
 		...xattrOperations(ctx),

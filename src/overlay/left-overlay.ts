@@ -21,7 +21,10 @@ import {
 	LENGTH,
 	LOCKED,
 	LOCKED_BY,
+	LOCKER_PID,
+	LOCKER_UID,
 	NEXT,
+	OPENER,
 	ownerOf,
 	PARKED,
 	readHandle,
@@ -32,6 +35,7 @@ import {
 	STATE,
 	STATE_OPEN,
 	unparkHandle,
+	UNKNOWN_UID,
 	UNTOUCHED,
 	USED,
 	WATCHED,
@@ -60,6 +64,8 @@ export interface HandleRecord extends Handle {
 	/** As `HeldLocks.sinceOf` and `lockedBy`. */
 	readonly since: number;
 	readonly lockedBy: number;
+	/** As `HeldLocks.setOpener` and `setLocker`. Absent in the state of version 0.2. */
+	readonly client?: readonly [opener: number, lockerPid: number, lockerUid: number];
 	/** Of a `lock`: the file handle through which it came, and its ranges with decimal ends. */
 	readonly locks: {
 		readonly via: number;
@@ -106,6 +112,7 @@ export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] | und
 			owner: String(ownerOf(cells, at)),
 			since: cells[at + SINCE]!,
 			lockedBy: cells[at + LOCKED_BY]!,
+			client: [cells[at + OPENER]!, cells[at + LOCKER_PID]!, cells[at + LOCKER_UID]!],
 			locks:
 				handle.kind === 'lock'
 					? {via, ranges: ranges.map(({type, pid, start, end}) => [type, pid, String(start), String(end)])}
@@ -148,6 +155,11 @@ export const fillHandles = (buffers: HandleBuffers, records: readonly HandleReco
 		cells[at + FLOCK] = record.flock;
 		cells[at + SINCE] = record.since;
 		cells[at + LOCKED_BY] = record.lockedBy;
+		[cells[at + OPENER], cells[at + LOCKER_PID], cells[at + LOCKER_UID]] = record.client ?? [
+			0,
+			0,
+			UNKNOWN_UID,
+		];
 		const bucket = buckets + (record.nodeid & (BUCKETS - 1));
 		cells[at + NEXT] = cells[bucket]!;
 		cells[bucket] = slot;

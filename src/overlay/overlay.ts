@@ -24,6 +24,7 @@ import {type JournalRing} from './tables/journal-ring.ts';
 import {type OverlayPlaces, placesOfTables} from './killed-overlay.ts';
 import {fillTables, type LeftOverlay, recordsOfTables} from './left-overlay.ts';
 import {type LocksAre} from './generations/root-protocol.ts';
+import {listLocks, type LocalLock} from './locks/list-locks.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSharedState, openTables, type SharedState, type Tables} from './tables/shared-state.ts';
 import {type VersionTable} from './tables/version-table.ts';
@@ -210,6 +211,8 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	readonly records: JournalRing;
 	readonly versions: VersionTable;
 	stats(): OverlayStats;
+	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
+	listLocks(): readonly LocalLock[];
 	/** Answered requests since the start, by opcode. */
 	readonly tallied: Session['tallied'];
 	/** Where the next hekafsd finds what it needs if this one is killed. */
@@ -433,6 +436,10 @@ class MountedOverlay implements Overlay {
 			locked: this.#tables.held.watched,
 			switches: this.#roots.size,
 		};
+	}
+
+	listLocks(): readonly LocalLock[] {
+		return listLocks(this.#state, this.#session.lockWaiters(), nodeid => this.pathOf(nodeid));
 	}
 
 	get idleForMs(): number {

@@ -7,7 +7,10 @@ import {
 	LOCK,
 	LOCKED,
 	LOCKED_BY,
+	LOCKER_PID,
+	LOCKER_UID,
 	LOCKING,
+	OPENER,
 	readHandle,
 	SEQUENCE,
 	SINCE,
@@ -90,6 +93,17 @@ export class HeldLocks {
 
 	lockedBy(fh: number): number {
 		return Atomics.load(this.#cells, this.#at(fh) + LOCKED_BY);
+	}
+
+	/** Records the thread that opened the file. Call it before the kernel learns of the handle, which then need not be pinned. */
+	setOpener(fh: number, threadId: number): void {
+		Atomics.store(this.#cells, this.#at(fh) + OPENER, threadId);
+	}
+
+	/** Records the process and the user that got a lock through the handle. */
+	setLocker(fh: number, pid: number, uid: number): void {
+		Atomics.store(this.#cells, this.#at(fh) + LOCKER_PID, pid);
+		Atomics.store(this.#cells, this.#at(fh) + LOCKER_UID, uid);
 	}
 
 	/** Whether the handle has not been released. */

@@ -1,5 +1,5 @@
 /** flock and POSIX locks, forwarded to the backing so that they hold between nodes. */
-import {type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
+import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
 import {close, dup, O} from '../../posix/files.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
@@ -35,7 +35,8 @@ export const lockOperations = (ctx: Context): LockOperations => {
 	const changeLock = (
 		fh: number,
 		generation: number,
-		{type, request, undoes}: LockRequest,
+		{uid}: Caller,
+		{type, request, undoes, pid}: LockRequest,
 		change: (fd: number) => readonly [result: number, locked: boolean],
 	): number => {
 		// During a change of the server set another node may still have the lock: it may be cut off, or not have taken the lock on the new
@@ -60,7 +61,10 @@ export const lockOperations = (ctx: Context): LockOperations => {
 				const uses = locked ? bindings.usedWith(handle) : [];
 				for (const each of used) if (!uses.includes(each)) held.letGo(each);
 				if (result < 0) return notReady(result);
-				if (type !== F.UNLCK) held.setLockedBy(fh, request);
+				if (type !== F.UNLCK) {
+					held.setLockedBy(fh, request);
+					held.setLocker(fh, pid, uid);
+				}
 				if (!isLost) for (const each of uses) held.had(each, epoch);
 				if (locked && held.added()) root.wake();
 				return isLost ? -EBADFD : result;
@@ -68,11 +72,11 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		);
 	};
 
-	const setFlock = (lock: LockRequest): number => {
+	const setFlock = (caller: Caller, lock: LockRequest): number => {
 		const {fh} = lock;
 		const operation = FLOCK_OPERATIONS.get(lock.type) ?? LOCK.UN;
 		return guard.read(generation =>
-			changeLock(fh, generation, lock, fd => {
+			changeLock(fh, generation, caller, lock, fd => {
 				const before = held.flockOf(fh);
 				const result = flock(fd, operation | LOCK.NB);
 				if (result === 0) held.setFlock(fh, operation === LOCK.UN ? 0 : operation);
@@ -115,7 +119,7 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		return bindings.release(handle, () => -EBADF);
 	};
 
-	const setOwned = (nodeid: number, lock: LockRequest): number =>
+	const setOwned = (caller: Caller, nodeid: number, lock: LockRequest): number =>
 		guard.read(generation => {
 			let owned = handles.pinLockOf(nodeid, lock.owner);
 			if (owned === undefined) {
@@ -127,7 +131,7 @@ export const lockOperations = (ctx: Context): LockOperations => {
 			const own = owned;
 			const {fh} = own;
 			return bindings.release(owned, () =>
-				changeLock(fh, generation, lock, fd => {
+				changeLock(fh, generation, caller, lock, fd => {
 					const {ranges} = decodeLocks(handles.bytesOf(fh));
 					const result = ofdSetLock(fd, lock.type, lock.start, lock.end);
 					// POSIX allows EACCES and EAGAIN; Linux gives EAGAIN.
@@ -177,6 +181,6 @@ export const lockOperations = (ctx: Context): LockOperations => {
 				);
 			}),
 
-		setlk: (_caller, nodeid, lock) => (lock.flock ? setFlock(lock) : setOwned(nodeid, lock)),
+		setlk: (caller, nodeid, lock) => (lock.flock ? setFlock(caller, lock) : setOwned(caller, nodeid, lock)),
 	};
 };

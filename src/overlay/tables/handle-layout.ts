@@ -22,7 +22,7 @@ const KIND_NAMES = [
 	'retired',
 ] as const satisfies readonly HandleKind[];
 
-export const WORDS = 18;
+export const WORDS = 21;
 export const STATE = 0;
 export const SEQUENCE = 1;
 export const KIND = 2;
@@ -47,6 +47,13 @@ export const SINCE = 15;
 export const LOCKING = 16;
 /** The request that got a lock last. */
 export const LOCKED_BY = 17;
+/** For `hfs_config locks`: the thread that opened the file, and the process and user that got a lock last. */
+export const OPENER = 18;
+export const LOCKER_PID = 19;
+export const LOCKER_UID = 20;
+
+/** (uid_t) -1, which no user has. */
+export const UNKNOWN_UID = 0xffff_ffff;
 
 export const STATE_FREE = 0;
 export const STATE_OPEN = 1;
@@ -163,6 +170,9 @@ export const writeHandle = (
 	cells[at + LENGTH] = length;
 	cells[at + PARKED] = 0;
 	cells[at + SINCE] = 0;
+	cells[at + OPENER] = 0;
+	cells[at + LOCKER_PID] = 0;
+	cells[at + LOCKER_UID] = UNKNOWN_UID;
 };
 
 /** Moves the file of an idle open handle into a socket, which keeps it open. @returns as `HandleTable.park` */

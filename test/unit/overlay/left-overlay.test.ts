@@ -5,6 +5,7 @@ import {createGateBuffer} from '../../../src/membership/gate.ts';
 import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {fillTables, type LeftOverlay, recordsOfTables} from '../../../src/overlay/left-overlay.ts';
+import {listLocks} from '../../../src/overlay/locks/list-locks.ts';
 import {decodeLocks, encodeLocks} from '../../../src/overlay/locks/lock-ranges.ts';
 import {createSharedState, openTables} from '../../../src/overlay/tables/shared-state.ts';
 import {F, LOCK} from '../../../src/posix/locks.ts';
@@ -83,12 +84,15 @@ test('handles keep numbers, descriptors and locks; texts go on; further ones get
 	held.setFlock(file, LOCK.EX);
 	held.had(file, 4);
 	held.setLockedBy(file, 77);
+	held.setOpener(file, 41);
+	held.setLocker(file, 42, 1000);
 	handles.unpin(file);
 	handles.close(closed);
 
-	const {tables} = passOn(before);
+	const {state, tables} = passOn(before);
 	const after = tables.handles;
 	t.is(after.used, 5);
+	t.like(listLocks(state, [], () => null)[0], {kind: 'flock', pids: [41, 42], uid: 1000});
 	t.like(after.pin(file), {fh: file, kind: 'file', nodeid: 71, fd, generation: 3, flags: 2, flock: LOCK.EX});
 	t.deepEqual([tables.held.sinceOf(file), tables.held.lockedBy(file)], [4, 77]);
 	t.like(after.pin(directory), {kind: 'directory', nodeid: 73});

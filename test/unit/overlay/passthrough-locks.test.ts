@@ -11,6 +11,7 @@ import {CopyView} from '../../../src/copy/view.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
+import {listLocks} from '../../../src/overlay/locks/list-locks.ts';
 import {attributeOperations} from '../../../src/overlay/passthrough/attributes.ts';
 import {fileOperations} from '../../../src/overlay/passthrough/files.ts';
 import {lockOperations} from '../../../src/overlay/passthrough/locks.ts';
@@ -64,6 +65,7 @@ const setUp = (t: ExecutionContext) => {
 		...{fh, owner: 9n, start, end: start + 9n, type, pid: 1, flock: false, request: 1},
 	});
 	return {
+		list: () => listLocks(buffers, [], nodeid => Buffer.from(`inode-${nodeid}`)),
 		gate,
 		handles,
 		held,
@@ -110,6 +112,26 @@ test('two threads that take the first locks of their process at once share the h
 	t.deepEqual([isFree(0n), isFree(20n)], [false, false]);
 	for (const start of [0n, 20n]) t.true(locks.setlk(caller, NODE, lock(fh, start, F.UNLCK)) >= 0);
 	t.deepEqual([isFree(0n), isFree(20n)], [true, true]);
+});
+
+test('lists granted locks with their process and user until they are released', t => {
+	const {held, open, lock, locks, files, list} = setUp(t);
+	const [fh, refused] = [open(), open()];
+	const user = {...caller, uid: 0xffff_fffe};
+	held.setOpener(fh, 5);
+	t.is(locks.setlk(user, NODE, {...lock(fh, 0n), flock: true, pid: 6}), 0);
+	t.is(locks.setlk(user, NODE, {...lock(fh, 0n, F.RDLCK), pid: 7}), 0);
+	t.is(locks.setlk(user, NODE, {...lock(refused, 0n), flock: true}), -ERRNO.EAGAIN);
+	t.is(locks.setlk(user, NODE, {...lock(refused, 0n), owner: 10n}), -ERRNO.EAGAIN);
+	const common = {path: Buffer.from(`inode-${NODE}`), state: 'held', uid: user.uid};
+	t.deepEqual(list(), [
+		{...common, kind: 'flock', mode: 'exclusive', pids: [5, 6]},
+		{...common, kind: 'posix', mode: 'shared', pids: [7]},
+	]);
+	held.lose(fh);
+	t.is(list()[0]?.state, 'lost');
+	files.release(user, NODE, fh, undefined);
+	t.deepEqual(list(), []);
 });
 
 test('a lock that replaces another one of its owner says so', t => {

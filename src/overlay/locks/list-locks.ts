@@ -1,0 +1,120 @@
+/** Lists the file locks of this node's clients for `hfs_config locks`, from the handle table and the waiting requests. */
+import {type FilesystemOps} from '../../fuse/filesystem.ts';
+import {type LockWaiter} from '../../fuse/lock-waits.ts';
+import {F, LOCK as FLOCK_OPERATION} from '../../posix/locks.ts';
+import {
+	BLOCK,
+	FLOCK,
+	HANDLE_KINDS,
+	type HandleBuffers,
+	KIND,
+	LENGTH,
+	LOCK,
+	LOCKER_PID,
+	LOCKER_UID,
+	NODE,
+	OPENER,
+	SINCE,
+	STATE,
+	STATE_OPEN,
+	UNKNOWN_UID,
+	UNTOUCHED,
+	WORDS,
+} from '../tables/handle-layout.ts';
+import {SharedLock} from '../tables/shared-lock.ts';
+import {Slab} from '../tables/slab.ts';
+import {type HeldLocks} from './held-locks.ts';
+import {decodeLocks} from './lock-ranges.ts';
+
+/** A lock that a client on this node holds or waits for. */
+export interface LocalLock {
+	/** Relative to the root of the filesystem; null if the file has no name. */
+	readonly path: Uint8Array | null;
+	readonly kind: 'flock' | 'posix';
+	readonly mode: 'shared' | 'exclusive';
+	/** `lost`: the bricks may have granted the lock to another client (ADR-0070). */
+	readonly state: 'held' | 'lost' | 'waiting';
+	/** Thread or process IDs that may own the lock, best first. Empty for a client in another PID namespace. */
+	readonly pids: readonly number[];
+	/** Null if the lock was taken under a version that did not record the user. */
+	readonly uid: number | null;
+}
+
+type InodeLock = Omit<LocalLock, 'path'> & {readonly nodeid: number};
+
+/**
+ * Wraps the operations that open files so that they record the calling thread. A flock(2) lock belongs to the open file, and the process
+ * that takes it often exits at once (`exec 9>>FILE; flock 9`), so the opener identifies the holder better.
+ */
+export const recordOpeners = <T extends Pick<FilesystemOps, 'open' | 'create'>>(
+	ops: T,
+	held: HeldLocks,
+): T => {
+	const recording: Pick<FilesystemOps, 'open' | 'create'> = {
+		open(caller, ...rest) {
+			const result = ops.open(caller, ...rest);
+			if (typeof result !== 'number') held.setOpener(result.fh, caller.pid);
+			return result;
+		},
+		create(caller, ...rest) {
+			const result = ops.create(caller, ...rest);
+			if (typeof result !== 'number') held.setOpener(result.open.fh, caller.pid);
+			return result;
+		},
+	};
+	return {...ops, ...recording};
+};
+
+const modeOf = (type: number): LocalLock['mode'] => (type === F.WRLCK ? 'exclusive' : 'shared');
+
+/** Reads the table under its mutex instead of pinning handles: unpinning may have to close a descriptor, which can hang. */
+const grantedLocks = (buffers: HandleBuffers): InodeLock[] => {
+	const cells = new Int32Array(buffers.handles);
+	const texts = new Slab(buffers.texts);
+	const locks: InodeLock[] = [];
+	new SharedLock(cells, LOCK).run(() => {
+		for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
+			if (cells[at + STATE] !== STATE_OPEN) continue;
+			const uid = cells[at + LOCKER_UID]! >>> 0;
+			const common = {
+				nodeid: cells[at + NODE]!,
+				state: cells[at + SINCE]! < 0 ? 'lost' : 'held',
+				uid: uid === UNKNOWN_UID ? null : uid,
+			} as const;
+			if (cells[at + FLOCK] !== 0) {
+				const mode = cells[at + FLOCK] === FLOCK_OPERATION.EX ? 'exclusive' : 'shared';
+				locks.push({...common, kind: 'flock', mode, pids: [cells[at + OPENER]!, cells[at + LOCKER_PID]!]});
+			}
+			if (cells[at + KIND] !== HANDLE_KINDS.lock || cells[at + BLOCK] === 0) continue;
+			const {ranges} = decodeLocks(Buffer.from(texts.view(cells[at + BLOCK]!, cells[at + LENGTH]!)));
+			for (const {type, pid} of ranges)
+				locks.push({...common, kind: 'posix', mode: modeOf(type), pids: [pid]});
+		}
+	});
+	return locks;
+};
+
+/**
+ * Lists granted locks, then waiting ones. Locks that differ only in their byte range or descriptor appear once. Makes no system calls.
+ * @param pathOf Returns the path of an inode relative to the root, or null if it has none.
+ */
+export const listLocks = (
+	buffers: HandleBuffers,
+	waiters: readonly LockWaiter[],
+	pathOf: (nodeid: number) => Uint8Array | null,
+): LocalLock[] => {
+	const waiting = waiters.map(({nodeid, flock, type, pid, uid}): InodeLock => ({
+		nodeid,
+		state: 'waiting',
+		uid,
+		kind: flock ? 'flock' : 'posix',
+		mode: modeOf(type),
+		pids: [pid],
+	}));
+	const distinct = new Map([...grantedLocks(buffers), ...waiting].map(lock => [JSON.stringify(lock), lock]));
+	return [...distinct.values()].map(({nodeid, pids, ...lock}) => ({
+		...lock,
+		path: pathOf(nodeid),
+		pids: pids.filter(pid => pid > 0),
+	}));
+};
