@@ -1,5 +1,6 @@
 /** Locks while servers are restarted and nodes are cut off: one holder, or the old one is told. */
 import {type ExecutionContext} from 'ava';
+import {type ClusterLocks} from '../../src/http/lock-holders.ts';
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -172,6 +173,64 @@ nativeTest(
 		await h3.healNet();
 		await Promise.all([serving, untilAll(holder, 'the holder is told')]);
 		checkNotBoth(t, holder, rival);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'hfs_config locks lists holders and waiters of all nodes, and names a node that is silent',
+	async t => {
+		const cluster = await twoServers(t);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const start = await starterFor(t, h1);
+		const directory = `locks-${directories}`;
+		const list = async (path: string): Promise<string[]> =>
+			(JSON.parse(await config(h1, 'locks', '--json', path)) as ClusterLocks).locks.map(
+				lock =>
+					`${lock.path} ${lock.node} ${lock.kind} ${lock.mode} ${lock.state} ${lock.command} ${lock.user}`,
+			);
+		await start(h2, 'hold');
+		t.deepEqual(await list(directory), [
+			`${directory}/fcntl h2 posix exclusive held python3 root`,
+			`${directory}/fcntl-range h2 posix exclusive held python3 root`,
+			`${directory}/fcntl-shared h2 posix shared held python3 root`,
+			`${directory}/flock h2 flock exclusive held python3 root`,
+			`${directory}/flock-shared h2 flock shared held python3 root`,
+		]);
+
+		// As in hekafs(7): flock(1) exits at once, and the shell holds the lock.
+		const file = `${ROOT}/${directory}/script`;
+		await h1.shell(`touch ${file} && chmod 644 ${file}`);
+		const script = `exec 9<${file} && flock 9 && echo "held $$" && exec sleep 600`;
+		const holder = await h2.spawn([
+			'setpriv',
+			'--reuid=65534',
+			'--regid=65534',
+			'--clear-groups',
+			'sh',
+			'-c',
+			script,
+		]);
+		t.teardown(async () => holder[Symbol.asyncDispose]());
+		await holder.waitForOutput(/^held \d+$/m);
+		const pid = /^held (\d+)$/m.exec(holder.output())![1]!;
+		const waiter = await h1.spawn(['flock', file, 'true']);
+		t.teardown(async () => waiter[Symbol.asyncDispose]());
+		const expected = [
+			`${directory}/script h2 flock exclusive held sleep nobody`,
+			`${directory}/script h1 flock exclusive waiting flock root`,
+		];
+		await waitFor(async () => (await list(file)).join() === expected.join(), {what: expected.join(', ')});
+
+		cluster.daemon(h3).signal('SIGSTOP');
+		const partial = await h1.hfs(['locks', file]).finally(() => cluster.daemon(h3).signal('SIGCONT'));
+		t.is(partial.exitCode, 3);
+		t.regex(partial.stdout, new RegExp(`/script +h2 +flock +exclusive +held +${pid} +sleep +nobody$`, 'm'));
+		t.regex(partial.stderr, /^Could not list the locks on h3: .*did not answer/m);
+
+		holder.signal('SIGKILL');
+		t.is(await waiter.exited, 0);
+		await waitFor(async () => (await list(file)).length === 0, {what: 'released locks are not listed'});
 	},
 );
 

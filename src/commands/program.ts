@@ -13,6 +13,7 @@ import {addDoctor} from './doctor.ts';
 import {addHeal, addReload, addRemount, addRetire, addServe, addVerify} from './operations.ts';
 import {addDiff, addHistory, addShow} from './history.ts';
 import {addInit} from './init.ts';
+import {addLocks} from './locks.ts';
 import {addLog} from './log.ts';
 import {addJoin, addMembers, addRemove, addRotateKey, addToken} from './members.ts';
 import {addPlugins} from './plugins.ts';
@@ -29,7 +30,7 @@ export const EXIT_TEXTS: ReadonlyArray<readonly [code: number, meaning: string]>
 	failure: 'failed, no code of its own',
 	usage: 'wrong arguments',
 	degraded:
-		'degraded: writes are admitted, redundancy is not complete; doctor: warnings; restore: a directory came back for root alone',
+		'degraded: writes are admitted, redundancy is not complete; doctor: warnings; restore: a directory came back for root alone; locks: the list is incomplete',
 	refusing: 'writes are refused; doctor: problems',
 	down: 'hekafsd is not running on this node',
 	refused: 'understood and refused in order to protect data',
@@ -61,6 +62,7 @@ const COMMANDS: readonly AddCommand[] = [
 	addReload,
 	addVolfile,
 	addPlugins,
+	addLocks,
 	addLog,
 	addHistory,
 	addShow,

@@ -49,6 +49,7 @@ import {notJoinedReason} from '../trust/context.ts';
 import {Trust} from '../trust/trust.ts';
 import {addressOfSelf, identify, IdentityWatch} from './identity.ts';
 import {takeInstanceLock} from './instance-lock.ts';
+import {lockListingOf} from './lock-listing.ts';
 import {logToStderr} from './log-line.ts';
 import {Cleanup, stopParts} from './stop-parts.ts';
 
@@ -146,6 +147,7 @@ interface Parts {
 	readonly fullDisk: FullDisk;
 	readonly brickAges: BrickAges;
 	readonly trust: Trust;
+	readonly client: PeerClient;
 }
 
 const pageSource = (
@@ -330,7 +332,7 @@ const build = (
 		page,
 		plugins,
 		echo,
-		trust,
+		trust, client,
 	};
 };
 
@@ -489,6 +491,7 @@ export const compose = async (
 			peers: withReach(parts.peers, discovery),
 			control: parts.control,
 			trust: parts.trust,
+			locks: lockListingOf(config, parts, slot, async (...request) => parts.client.send(...request)),
 		});
 		stack.add(async () => started[Symbol.asyncDispose]());
 		return started;

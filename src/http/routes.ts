@@ -33,6 +33,7 @@ import {
 	type TrustRequests,
 } from './peer-requests.ts';
 import {toJsonText} from './answers.ts';
+import {LOCK_HOLDERS_PATH, type LockListing} from './lock-holders.ts';
 import {pageText} from './page/document.ts';
 import {type Sections, sectionsOf} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
@@ -104,6 +105,7 @@ export interface RouteHandlers {
 	readonly peers: PeerRequests;
 	readonly control: ControlOperations;
 	readonly trust: MemberOperations & TrustRequests;
+	readonly locks: LockListing;
 }
 
 const JSON_TYPE = 'application/json; charset=utf-8';
@@ -173,7 +175,7 @@ const operation = (
 });
 
 /** Only for root, who alone can open the Unix socket. */
-const controlRoutes = ({control}: RouteHandlers): readonly Route[] => [
+const controlRoutes = ({control, locks}: RouteHandlers): readonly Route[] => [
 	operation('/v1/serve', async (body, context) => await control.serve(parseServeRequest(body), context)),
 	operation('/v1/retire', async (body, context) => await control.retire(parseRetireRequest(body), context)),
 	operation(
@@ -201,6 +203,7 @@ const controlRoutes = ({control}: RouteHandlers): readonly Route[] => [
 		'/v1/quarantine',
 		async (body, context) => await control.quarantine(parseQuarantineRequest(body), context),
 	),
+	operation('/v1/locks', async (body, context) => await locks.answerControl(body, context)),
 	operation('/v1/remount', async (_body, context) => await control.remount(context)),
 	operation('/v1/reload', async (_body, context) => await control.reload(context)),
 	{
@@ -233,7 +236,7 @@ const memberRoutes = ({trust}: RouteHandlers): readonly Route[] => [
 	},
 ];
 
-const peerRoutes = ({peers, trust, report}: RouteHandlers): readonly Route[] => {
+const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Route[] => {
 	const route = (path: string, handle: Extract<Route, {kind: 'peer'}>['handle']): Route => ({
 		kind: 'peer',
 		path,
@@ -253,6 +256,7 @@ const peerRoutes = ({peers, trust, report}: RouteHandlers): readonly Route[] => 
 		route(PEER_PATHS.reach, async (body, {from, signal}) =>
 			peers.reach({...parseReachRequest(body), from}, {signal}),
 		),
+		route(LOCK_HOLDERS_PATH, async body => locks.answerPeer(body)),
 		route(PEER_PATHS.retire, async (_body, {from, signal}) => trust.retire(from, signal).then(() => ({}))),
 		route(PEER_PATHS.pool, async () => ({peers: await trust.pool()})),
 		route(PEER_PATHS.connections, body => ({connections: trust.connections(parseConnectionsRequest(body))})),

@@ -208,6 +208,10 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 		}),
 		peers: recordingPeers(calls),
 		control: recordingControl(calls),
+		locks: {
+			answerPeer: async () => Promise.resolve({}),
+			answerControl: async () => Promise.resolve({text: ''}),
+		},
 		...changes,
 	});
 	const server = await starting.catch(async (error: unknown) => {

@@ -219,7 +219,7 @@ export const overviewPage: Page = {
 				),
 				code(...LOCKED_UPDATE),
 				text(
-					'The lock ends with the script, also when its node dies. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel keeps that lock on its own node, so two nodes both get it.',
+					'The lock ends with the script, also when its node dies. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel keeps that lock on its own node, so two nodes both get it. `hfs_config locks` shows which process holds a lock, on any node.',
 				),
 			],
 		],

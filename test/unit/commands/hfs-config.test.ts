@@ -307,3 +307,43 @@ test('members lists role, state and fingerprint; remove takes a name', async t =
 	t.is((await run(...at(node), 'remove', 'beta')).code, EXIT.ok);
 	t.deepEqual(node.calls, [{name: 'remove', request: {node: NODE_B}}]);
 });
+
+test('locks: prints a table, and exits with 3 if the list is incomplete', async t => {
+	const beta = {node: 'beta', nodeUuid: NODE_B};
+	const lock = {
+		path: 'a',
+		kind: 'flock',
+		mode: 'shared',
+		state: 'held',
+		pid: 7,
+		command: null,
+		uid: 5,
+		user: null,
+	};
+	const complete = {locks: [{...beta, ...lock}], truncated: [], unreachable: [], membersKnown: true};
+	let reply: object = complete;
+	await using node = await startNode({
+		locks: {
+			answerPeer: async () => Promise.resolve({}),
+			answerControl: async (_body, {line}) => {
+				line(JSON.stringify(reply));
+				return Promise.resolve({text: ''});
+			},
+		},
+	});
+	t.deepEqual(await run(...at(node), 'locks'), {
+		code: EXIT.ok,
+		out: 'PATH  NODE  TYPE   MODE    STATE  PID  COMMAND  USER\na     beta  flock  shared  held   7    -        5\n',
+		err: '',
+	});
+	reply = {
+		...complete,
+		truncated: [{...beta, omitted: 1}],
+		unreachable: [{...beta, error: 'down'}],
+		membersKnown: false,
+	};
+	const {code, out, err} = await run(...at(node), 'locks', '--json');
+	t.is(code, EXIT.degraded);
+	t.deepEqual(JSON.parse(out), reply);
+	t.regex(err, /^1 more lock on beta .*\nCould not list the locks on beta: down\nNodes may be missing/);
+});

@@ -1,0 +1,74 @@
+/** Connects `hfs_config locks` to the overlay, the member list, /proc and the user database. */
+import os from 'node:os';
+import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
+import {type Node} from '../heal/node.ts';
+import {
+	collectLocks,
+	describeLocks,
+	LOCK_HOLDERS_PATH,
+	type LockListing,
+	type LockOwnerLookup,
+	type NodeLocks,
+	parseLocksRequest,
+} from '../http/lock-holders.ts';
+import {type NodeUuid} from '../membership/ids.ts';
+import {type Overlay} from '../overlay/overlay.ts';
+import {pathFromRoot} from '../paths.ts';
+import {readOrNothing} from '../posix/process-status.ts';
+import {run} from '../programs/command.ts';
+import {type DaemonConfig} from '../settings/config.ts';
+
+const PEER_TIMEOUT_MS = 5000;
+/** Short enough that a hanging directory service does not make the node miss PEER_TIMEOUT_MS. */
+const GETENT_TIMEOUT_MS = 2000;
+
+/** @see proc_pid_status(5) */
+const processOf: LockOwnerLookup['processOf'] = threadId => {
+	const status = readOrNothing(`/proc/${threadId}/status`);
+	const pid = /\nTgid:\t(\d+)\n/.exec(status)?.[1];
+	if (pid === undefined || status.includes('\nState:\tZ')) return undefined;
+	return {pid: Number(pid), command: readOrNothing(`/proc/${pid}/comm`).trimEnd()};
+};
+
+/** Uses getent(1) so that users from LDAP and other NSS sources have names. If it fails, users are shown by number. */
+const userNames: LockOwnerLookup['userNames'] = async uids => {
+	if (uids.length === 0) return new Map();
+	const result = await run('getent', ['passwd', ...uids.map(String)], {timeoutMs: GETENT_TIMEOUT_MS}).catch(
+		() => undefined,
+	);
+	const rows = [...(result?.stdout ?? '').matchAll(/^([^:\n]+):[^:\n]*:(\d+):/gm)];
+	return new Map(rows.map(([, name, uid]) => [Number(uid), name!]));
+};
+
+/**
+ * Builds the handlers of `/v1/locks` and of its peer request.
+ * @param slot Holds the overlay once it is mounted.
+ * @param post Sends a JSON body to a path on another node, and resolves with the parsed reply.
+ */
+export const lockListingOf = (
+	config: DaemonConfig,
+	{node, discovery}: {readonly node: Node; readonly discovery: DiscoveryLoop},
+	slot: {readonly mounted: Overlay | undefined},
+	post: (peer: NodeUuid, path: string, body: object, timeoutMs: number) => Promise<unknown>,
+): LockListing => {
+	const localLocks = async (path: string): Promise<NodeLocks> =>
+		describeLocks(slot.mounted?.listLocks() ?? [], path, {hostname: os.hostname(), processOf, userNames});
+	return {
+		answerPeer: async body => localLocks(parseLocksRequest(body)),
+		async answerControl(body, {line}) {
+			const path = pathFromRoot(parseLocksRequest(Buffer.from(JSON.stringify(body))), config.mountpoint);
+			const membersKnown = config.backend.kind !== 'gluster' || discovery.knowledge().members !== undefined;
+			const nodes = new Map<NodeUuid, string>([
+				// The servers are known even while glusterd is down.
+				...(node.state?.set.servers ?? []).map(({uuid, address}) => [uuid, address] as const),
+				...discovery.members().filter(({joined}) => joined !== false).map(({uuid, addresses}) => [uuid, addresses[0] ?? uuid] as const),
+				[node.self, os.hostname()],
+			]);
+			const parts = await collectLocks(nodes, async peer =>
+				peer === node.self ? localLocks(path) : post(peer, LOCK_HOLDERS_PATH, {path}, PEER_TIMEOUT_MS),
+			);
+			for (const part of parts) line(JSON.stringify({...part, membersKnown}));
+			return {text: ''};
+		},
+	};
+};
