@@ -220,7 +220,7 @@ nativeTest(
 			/syntax\.mjs: .*Unexpected/,
 			/nothing\.mjs: its default export is no function/,
 			/pathless\.js: names no paths/,
-			/open\.mjs: may be written by others/,
+			/open\.mjs: .* is writable by its group or by all users.*chmod go-w/,
 			/headless: names no paths.*hekafs-paths/,
 		])
 			t.regex(checked.stderr, said);

@@ -2,14 +2,15 @@
  * Reads a folder of plugins: which files are plugins, and which of them may be run. The folder, or what its links lead to, may lie in the mount
  * that this process serves: the main thread must never wait for it.
  */
-import {type Stats} from 'node:fs';
 import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
 import {checkPatterns} from '../globs.ts';
+import {resolveTrustedPath} from './trusted-path.ts';
 
 export interface PluginFile {
 	/** Of the file; unique in its folder. */
 	readonly name: string;
+	/** The entry in the folder, which may be a symbolic link. Pass it to `verifyBeforeStart` to get the path to execute. */
 	readonly file: string;
 	readonly kind: 'module' | 'command';
 	/** Changes when the file does. */
@@ -32,20 +33,18 @@ export interface Folder {
 const MODULES = new Set(['.js', '.mjs', '.cjs']);
 /** The settings of a command are looked for in this many bytes. */
 const HEAD_BYTES = 4096;
-const GROUP_AND_OTHERS_WRITE = 0o022;
 const EXECUTABLE = 0o111;
 
-/** Plugins run as root, so nobody else may be able to change them. */
-const problemOfOwner = ({uid, mode}: Stats, self: number): string | undefined => {
-	if (uid !== self && uid !== 0) return `belongs to user ${uid}, not to root: chown root it`;
-	return (mode & GROUP_AND_OTHERS_WRITE) === 0
-		? undefined
-		: 'may be written by others than its owner: chmod go-w it';
+/**
+ * Checks that only root can change a plugin folder and the path to it.
+ * @returns Why no plugin in the folder may be run; undefined if the folder is safe.
+ * @throws ENOENT if the folder does not exist, whether or not the directories above it are safe.
+ */
+export const problemOfFolder = async (directory: string): Promise<string | undefined> => {
+	await stat(directory);
+	const trusted = await resolveTrustedPath(directory);
+	return 'problem' in trusted ? trusted.problem : undefined;
 };
-
-/** Why no file of a folder may be run; undefined when they may. Throws when the folder does not exist. */
-export const problemOfFolder = async (directory: string): Promise<string | undefined> =>
-	problemOfOwner(await stat(directory), process.getuid?.() ?? 0);
 
 /** Lines such as `# hekafs-paths: a b` in the head of a command. Pure. */
 export const settingsOf = (head: string): ReadonlyMap<string, string> =>
@@ -73,17 +72,18 @@ const look = async (
 	modules: boolean,
 ): Promise<PluginFile | PluginProblem | undefined> => {
 	const file = join(directory, name);
-	const stats = await stat(file);
+	const entry = await stat(file);
 	const isModule = modules && MODULES.has(extname(name));
-	if (!stats.isFile() || (!isModule && (stats.mode & EXECUTABLE) === 0)) return undefined;
-	const problem = problemOfOwner(stats, process.getuid?.() ?? 0);
-	if (problem !== undefined) return {name, problem};
+	if (!entry.isFile() || (!isModule && (entry.mode & EXECUTABLE) === 0)) return undefined;
+	const trusted = await resolveTrustedPath(file);
+	if ('problem' in trusted) return {name, problem: trusted.problem};
+	const {path, stats} = trusted;
 	return {
 		name,
 		file,
 		kind: isModule ? 'module' : 'command',
 		stamp: [stats.ino, stats.size, stats.mtimeMs, stats.ctimeMs].join(' '),
-		settings: isModule ? new Map() : settingsOf(await headOf(file)),
+		settings: isModule ? new Map() : settingsOf(await headOf(path)),
 	};
 };
 

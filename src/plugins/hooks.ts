@@ -16,6 +16,7 @@ import {
 } from './folder.ts';
 import {chosenOf, HookSchedule, type HookState, type Stamps} from './hook-schedule.ts';
 import {messageOf} from './runners.ts';
+import {verifyBeforeStart} from './trusted-path.ts';
 
 interface HookSettings {
 	readonly patterns: readonly string[];
@@ -279,11 +280,9 @@ class Hook {
 
 	async #go(paths: readonly string[]): Promise<void> {
 		const at = new Date().toISOString();
-		const {root, changed, log} = this.#o;
-		this.#run = runHook(this.#file.file, paths, {root, limitMs: this.#settings.limitMs});
+		const {changed, log} = this.#o;
 		changed();
-		const result = await this.#run.ended;
-		this.#run = undefined;
+		const result = await this.#verifyAndRun(paths);
 		if (this.#ended) return;
 		this.#tell(paths.length, at, result);
 		const well = result.problem === undefined;
@@ -292,6 +291,18 @@ class Hook {
 		else if (this.#schedule.isFailing)
 			log(`hook ${this.name} is not tried again until one of its files, or the hook itself, changes`);
 		changed();
+	}
+
+	async #verifyAndRun(paths: readonly string[]): Promise<HookResult> {
+		const {limitMs} = this.#settings;
+		const notStarted = (problem: string): HookResult => ({exitCode: null, tookMs: 0, problem, output: []});
+		const trusted = await verifyBeforeStart(this.#file.file, limitMs);
+		if ('problem' in trusted) return notStarted(trusted.problem);
+		if (this.#ended) return notStarted('the hook was stopped');
+		this.#run = runHook(trusted.path, paths, {root: this.#o.root, limitMs});
+		const result = await this.#run.ended;
+		this.#run = undefined;
+		return result;
 	}
 
 	/** One write after the other. If one fails, the hook may run once more after a restart. */

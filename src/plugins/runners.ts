@@ -4,6 +4,7 @@ import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../globs.ts';
 import {confine, type Confined} from '../programs/confined.ts';
 import {patternsOfCommand, type PluginFile} from './folder.ts';
+import {verifyBeforeStart} from './trusted-path.ts';
 
 export interface ValidatorJob {
 	/** From the root of the filesystem. */
@@ -72,12 +73,15 @@ export class CommandRunner implements Runner {
 	}
 
 	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<ValidatorOutcome> {
+		const startMs = performance.now();
+		const trusted = await verifyBeforeStart(this.#plugin.file, limitMs);
+		if ('problem' in trusted) return {kind: 'failed', message: trusted.problem};
 		const env = {HEKAFS_PATH: path, HEKAFS_ROOT: root};
-		const process = confine([this.#plugin.file, path], {env, input: content});
+		const process = confine([trusted.path, path], {env, input: content});
 		this.#process = process;
 		let timer: NodeJS.Timeout | undefined;
 		const late = new Promise<undefined>(resolve => {
-			timer = setTimeout(() => resolve(undefined), limitMs);
+			timer = setTimeout(() => resolve(undefined), Math.max(1, startMs + limitMs - performance.now()));
 		});
 		// A process that hangs in the kernel, where no signal reaches it, is not waited for either.
 		const ended = await Promise.race([process.ended, late]);
@@ -125,6 +129,8 @@ export class ModuleRunner implements Runner {
 	/** Waits for the process's next message, or for the reason why there is none. */
 	#hear: (said: RunnerAnswer | {readonly problem: string}) => void = () => undefined;
 	#id = 0;
+	/** Incremented by `end`, so that a launch in progress can detect it. */
+	#endCount = 0;
 
 	constructor({file}: PluginFile) {
 		this.#file = file;
@@ -156,6 +162,7 @@ export class ModuleRunner implements Runner {
 	}
 
 	end(): void {
+		this.#endCount++;
 		this.#started = undefined;
 		this.#process?.kill();
 		this.#process = undefined;
@@ -172,12 +179,19 @@ export class ModuleRunner implements Runner {
 	}
 
 	async #launch(): Promise<Started | {readonly problem: string}> {
+		const endCount = this.#endCount;
+		const trusted = await verifyBeforeStart(this.#file, START_MAX_MS);
+		if (endCount !== this.#endCount) return {problem: 'it was ended'};
+		if ('problem' in trusted) {
+			this.end();
+			return trusted;
+		}
 		const argv = [
 			process.execPath,
 			'--no-warnings',
 			`--max-old-space-size=${HEAP_MAX_MIB}`,
 			RUNNER,
-			this.#file,
+			trusted.path,
 		];
 		const child: Confined = confine(argv, {
 			env: {},

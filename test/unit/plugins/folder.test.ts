@@ -43,6 +43,6 @@ test('modules and executables are plugins, other files are not; what others may 
 	file('a.js', 0o644, 'another');
 	t.not((await readFolder(directory)).files[0]!.stamp, before);
 	chmodSync(directory, 0o777);
-	t.regex((await readFolder(directory)).problems[0]!.problem, /may be written by others/);
+	t.regex((await readFolder(directory)).problems[0]!.problem, /is writable by its group or by all users/);
 	t.deepEqual(await readFolder(join(directory, 'absent')), {files: [], problems: []});
 });

@@ -104,7 +104,7 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 	chmodSync(outer, 0o755);
 	chmodSync(inner, 0o777);
 	t.true(await hooks.renew(0));
-	t.regex(hooks.problems[0]!.problem, /may be written by others/);
+	t.regex(hooks.problems[0]!.problem, /is writable by its group or by all users/);
 	rmSync(inner, {recursive: true});
 	await hooks.renew(0);
 	t.deepEqual([hooks.all.length, hooks.problems.length], [0, 0]);
@@ -131,8 +131,11 @@ test('what is remembered is read again, for nobody else to read; damaged or abse
 
 test('the example is a hook', async t => {
 	// This file runs as dist/test/unit/plugins/hooks.test.js.
-	const directory = fileURLToPath(new URL('../../../../examples/hekafs.d/hooks.d', import.meta.url));
-	const {files} = await readFolder(directory, false);
+	const example = fileURLToPath(new URL('../../../../examples/hekafs.d/hooks.d/haproxy', import.meta.url));
+	// Installed as a copy, because other users may be able to write to the directories above the clone.
+	const {inner, put} = folder(t);
+	put('haproxy', readFileSync(example, 'utf8'));
+	const {files} = await readFolder(inner, false);
 	t.deepEqual(
 		files.map(({name}) => name),
 		['haproxy'],

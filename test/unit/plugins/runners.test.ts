@@ -4,7 +4,8 @@ import {type PluginFile} from '../../../src/plugins/folder.ts';
 import {CommandRunner, ModuleRunner, type RunnerJob} from '../../../src/plugins/runners.ts';
 import {type ConfinedEnd, confineThrough} from '../../../src/programs/confined.ts';
 
-const FILE: PluginFile = {name: 'v.mjs', file: '/v.mjs', kind: 'module', stamp: '', settings: new Map()};
+/** The path must pass the ownership check. The file is never executed. */
+const FILE: PluginFile = {name: 'v.mjs', file: '/bin/sh', kind: 'module', stamp: '', settings: new Map()};
 const JOB = {path: 'a', content: Buffer.from(''), root: '/'};
 const QUESTIONS = 20;
 
