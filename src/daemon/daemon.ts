@@ -172,8 +172,8 @@ const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hook
  * @throws HekafsError HEKAFS_USAGE, a line for each that can not
  */
 const checkPlugins = async (config: DaemonConfig): Promise<string> => {
-	const {plugins: directory, validatorLimitMs: limitMs} = config;
-	const validators = new Validators({directory, limitMs, onFailure: 'refuse', log: silent});
+	const {plugins: directory, validatorLimitMs: limitMs, validatorUser: user} = config;
+	const validators = new Validators({directory, limitMs, onFailure: 'refuse', user, log: silent});
 	await validators.renew();
 	const {all} = validators;
 	const hooks = await hooksIn(config);

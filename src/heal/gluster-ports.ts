@@ -51,9 +51,11 @@ export interface GlusterPortsOptions {
 	readonly keys: KeyStore;
 }
 
+/** The directory that contains the private mounts of all generations. */
+export const generationsDirectory = (runDirectory: string): string => path.join(runDirectory, 'gen');
 /** Where a generation is mounted, and the name of its files in the run directory. */
 export const generationDirectory = (runDirectory: string, generation: number): string =>
-	path.join(runDirectory, 'gen', String(generation));
+	path.join(generationsDirectory(runDirectory), String(generation));
 export const generationName = (generation: number): string => `gen-${generation}`;
 
 export const brickLogIn = (logDirectory: string): string => path.join(logDirectory, 'brick.log');

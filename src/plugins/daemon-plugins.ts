@@ -6,6 +6,7 @@ import {join} from 'node:path';
 import {entriesOf} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {matcherOf} from '../globs.ts';
+import {generationsDirectory} from '../heal/gluster-ports.ts';
 import {type Node} from '../heal/node.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {type JournalRecord} from '../journal/format.ts';
@@ -164,6 +165,10 @@ const LOOKING_AT_FOLDER = {everyMs: 1000, share: 20, restMaxMs: 5000};
 interface PluginsOptions extends DaemonHooksOptions {
 	readonly validatorLimitMs: number;
 	readonly validatorFailure: FailurePolicy;
+	readonly validatorUser: string;
+	/** hekafsd's --run and --backend, which determine where `root` can be. */
+	readonly run: string;
+	readonly backend: {readonly kind: 'gluster'} | {readonly kind: 'local'; readonly directory: string};
 	/** A directory in which the tree can be read; undefined while nothing is mounted. */
 	readonly root: () => string | undefined;
 	readonly overlay: () => Pick<Overlay, 'validate'> | undefined;
@@ -183,7 +188,12 @@ export class Plugins implements Validation {
 	constructor(options: PluginsOptions) {
 		this.#o = options;
 		const {plugins: directory, validatorLimitMs: limitMs, validatorFailure: onFailure, log} = options;
-		this.#validators = new Validators({directory, limitMs, onFailure, log});
+		const {validatorUser: user, backend, run} = options;
+		const tree =
+			backend.kind === 'local'
+				? {path: backend.directory, holdsMounts: false}
+				: {path: generationsDirectory(run), holdsMounts: true};
+		this.#validators = new Validators({directory, limitMs, onFailure, user, tree, log});
 		this.#hooks = new DaemonHooks(options);
 	}
 

@@ -1,6 +1,11 @@
 /** The program of a process that runs one validator written in JavaScript; src/plugins/runners.ts starts it. */
+import {accessSync, closeSync, constants, openSync} from 'node:fs';
+import {basename, dirname} from 'node:path';
 import {pathToFileURL} from 'node:url';
-import {type RunnerAnswer, type RunnerJob} from './runners.ts';
+import {dieWithParent, setDumpable} from '../posix/prctl.ts';
+import {type RunnerAnswer, type RunnerJob, type RunnerSetup} from './runners.ts';
+import {accessProblem, suffixBelow} from './validator-access.ts';
+import {type UserIds} from './validator-user.ts';
 
 type Validate = (file: {
 	readonly path: string;
@@ -43,20 +48,73 @@ const run = async (validate: Validate, {id, path, content, root}: RunnerJob): Pr
 	}
 };
 
-const load = async (file: string): Promise<void> => {
-	const loaded = (await import(pathToFileURL(file).href)) as Record<string, unknown>;
+const openDirectory = (path: string): number => openSync(path, constants.O_RDONLY | constants.O_DIRECTORY);
+
+/** Uses the PID instead of `self`, so that the path is valid in the validator's child processes too. */
+const pathOfDescriptor = (fd: number): string => `/proc/${process.pid}/fd/${fd}`;
+
+/**
+ * Switches all threads to the user permanently, which clears the capabilities. This is done here and not by setpriv(1)
+ * because Node and this program may be installed in a directory that only root can enter.
+ */
+const dropPrivileges = ({uid, gid}: UserIds): void => {
+	try {
+		process.setgroups!([]);
+		process.setgid!(gid);
+		process.setuid!(uid);
+	} catch (error) {
+		throw new Error(`cannot switch to validator-user ${uid}:${gid}: ${wordsOf(error)}`, {cause: error});
+	}
+	dieWithParent();
+	setDumpable();
+};
+
+/** Imports the validator. Privileges are dropped first, so none of its code runs as root. */
+const importValidator = async ({file, isReachableByAll, user}: RunnerSetup): Promise<unknown> => {
+	if (user === undefined) return import(pathToFileURL(file).href);
+	const directory = isReachableByAll ? undefined : openDirectory(dirname(file));
+	const path = directory === undefined ? file : `${pathOfDescriptor(directory)}/${basename(file)}`;
+	dropPrivileges(user);
+	try {
+		accessSync(path, constants.R_OK);
+	} catch (error) {
+		throw new Error(accessProblem(file, user.uid, 'a+r'), {cause: error});
+	}
+	const loaded: unknown = await import(pathToFileURL(path).href);
+	// The directory may be in a mount, which an open descriptor would keep busy.
+	if (directory !== undefined) closeSync(directory);
+	return loaded;
+};
+
+/** Opens the tree while this process is still root. @returns a function that rewrites the `root` of a job */
+const openTree = (treeBase: string | undefined): ((root: string) => string) => {
+	if (treeBase === undefined) return root => root;
+	const base = pathOfDescriptor(openDirectory(treeBase));
+	return root => {
+		const suffix = suffixBelow(treeBase, root);
+		return suffix === undefined ? root : `${base}${suffix}`;
+	};
+};
+
+const load = async (setup: RunnerSetup): Promise<void> => {
+	const rewriteRoot = openTree(setup.user?.treeBase);
+	const loaded = (await importValidator(setup)) as Record<string, unknown>;
 	const validate = loaded['default'];
 	if (typeof validate !== 'function') {
 		send({kind: 'unfit', problem: 'its default export is no function'});
 		return;
 	}
 	const paths = loaded['paths'] ?? (isObject(validate) ? validate['paths'] : undefined);
-	process.on('message', job => void run(validate as Validate, job as RunnerJob).then(send));
+	process.on('message', (job: RunnerJob) => {
+		void run(validate as Validate, {...job, root: rewriteRoot(job.root)}).then(send);
+	});
 	send({kind: 'ready', paths});
 };
 
 // hekafsd is gone.
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
-const file = process.argv[2];
-if (file === undefined) throw new Error('usage: runner FILE');
-load(file).catch((error: unknown) => send({kind: 'unfit', problem: wordsOf(error)}));
+const setup = process.argv[2];
+if (setup === undefined) throw new Error('usage: runner SETUP_AS_JSON');
+load(JSON.parse(setup) as RunnerSetup).catch((error: unknown) =>
+	send({kind: 'unfit', problem: wordsOf(error)}),
+);

@@ -1,10 +1,12 @@
 /** Runs validators: a command once for each content, a module in a process that stays and gets one content after the other. */
-import {extname} from 'node:path';
+import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../globs.ts';
-import {confine, type Confined} from '../programs/confined.ts';
+import {confine, type Confined, type ConfinedEnd} from '../programs/confined.ts';
 import {patternsOfCommand, type PluginFile} from './folder.ts';
-import {verifyBeforeStart} from './trusted-path.ts';
+import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
+import {accessProblem, suffixBelow} from './validator-access.ts';
+import {type Unprivileged} from './validator-user.ts';
 
 export interface ValidatorJob {
 	/** From the root of the filesystem. */
@@ -32,6 +34,16 @@ export interface Runner {
 	end(): void;
 }
 
+/** The argument of runner-process.ts, passed as JSON. */
+export interface RunnerSetup {
+	/** The module's resolved and checked path. */
+	readonly file: string;
+	/** As in `TrustedPath`. If false, an unprivileged runner imports the file through a descriptor of its directory. */
+	readonly isReachableByAll: boolean;
+	/** undefined: the runner keeps hekafsd's credentials. */
+	readonly user: Unprivileged | undefined;
+}
+
 export interface RunnerJob {
 	readonly id: number;
 	readonly path: string;
@@ -54,40 +66,75 @@ export const messageOf = (text: string, maxLength = 500): string =>
 		.trim()
 		.slice(0, maxLength);
 
+/** A process that has not loaded its file by then never will. */
+const START_MAX_MS = 5000;
+
+/**
+ * Runs as root. Opens the validator's directory ($1) as descriptor 7 and the tree ($2) as descriptor 8, unless the argument is
+ * empty. Exit code 126 makes a failure count as no answer rather than as a refusal.
+ */
+const OPEN_DIRECTORIES = `[ -z "$1" ] || command exec 7<"$1" || exit 126
+[ -z "$2" ] || { command exec 8<"$2" || exit 126; HEKAFS_ROOT=/proc/$$/fd/8$3; }
+shift 3; exec "$@"`;
+
+/** These run after privileges are dropped, with the validator as $1. A relative $1 is in the directory of descriptor 7. */
+const LOCATE = 'file=$1; shift; case $file in /*) ;; *) file=/proc/$$/fd/7/$file ;; esac';
+const EXECUTE = `${LOCATE}; exec "$file" "$@"`;
+const NO_ACCESS = 77;
+const TEST_ACCESS = `${LOCATE}; [ -r "$file" ] && [ -x "$file" ] || exit ${NO_ACCESS}`;
+
+/**
+ * Builds the command line that runs `script` as the user, without supplementary groups or capabilities. It does not use
+ * `--bounding-set`, which needs CAP_SETPCAP: hekafsd.service lacks that, and `--no-new-privs` prevents regaining capabilities.
+ */
+const unprivilegedArgv = (
+	{path, isReachableByAll}: TrustedPath,
+	{uid, gid, treeBase}: Unprivileged,
+	root: string,
+	script: string,
+): string[] => {
+	const suffix = suffixBelow(treeBase, root);
+	return [
+		...['/bin/sh', '-c', OPEN_DIRECTORIES, 'sh', isReachableByAll ? '' : dirname(path)],
+		...(suffix === undefined ? ['', ''] : [treeBase!, suffix]),
+		...['setpriv', `--reuid=${uid}`, `--regid=${gid}`, '--clear-groups', '--no-new-privs'],
+		// Changing the user clears the parent-death signal that `confine` has set.
+		...['--pdeathsig', 'KILL', '--'],
+		...['/bin/sh', '-c', script, 'sh', isReachableByAll ? path : basename(path)],
+	];
+};
+
 /**
  * A validator that is a command: it gets the content on standard input; exit code 0 accepts, any other refuses with the output as the
  * message.
  */
 export class CommandRunner implements Runner {
 	readonly #plugin: PluginFile;
+	readonly #user: Unprivileged | undefined;
 	#process: Confined | undefined;
 
-	constructor(plugin: PluginFile) {
+	/** @param user undefined: the validator keeps hekafsd's credentials. */
+	constructor(plugin: PluginFile, user: Unprivileged | undefined) {
 		this.#plugin = plugin;
+		this.#user = user;
 	}
 
 	async load(): Promise<readonly string[] | {readonly problem: string}> {
 		const patterns = patternsOfCommand(this.#plugin);
-		if (!('problem' in patterns)) return Promise.resolve(patterns);
-		return {problem: `${patterns.problem}: a line '# hekafs-paths: PATTERN...' in its head says which`};
+		if ('problem' in patterns)
+			return {problem: `${patterns.problem}: a line '# hekafs-paths: PATTERN...' in its head says which`};
+		const problem = this.#user && (await this.#testAccess(this.#user));
+		return problem === undefined ? patterns : {problem};
 	}
 
 	async run({path, content, root}: ValidatorJob, limitMs: number): Promise<ValidatorOutcome> {
 		const startMs = performance.now();
 		const trusted = await verifyBeforeStart(this.#plugin.file, limitMs);
 		if ('problem' in trusted) return {kind: 'failed', message: trusted.problem};
-		const env = {HEKAFS_PATH: path, HEKAFS_ROOT: root};
-		const process = confine([trusted.path, path], {env, input: content});
-		this.#process = process;
-		let timer: NodeJS.Timeout | undefined;
-		const late = new Promise<undefined>(resolve => {
-			timer = setTimeout(() => resolve(undefined), Math.max(1, startMs + limitMs - performance.now()));
-		});
-		// A process that hangs in the kernel, where no signal reaches it, is not waited for either.
-		const ended = await Promise.race([process.ended, late]);
-		clearTimeout(timer);
-		process.kill();
-		this.#process = undefined;
+		const argv =
+			this.#user === undefined ? [trusted.path] : unprivilegedArgv(trusted, this.#user, root, EXECUTE);
+		const process = confine([...argv, path], {env: {HEKAFS_PATH: path, HEKAFS_ROOT: root}, input: content});
+		const ended = await this.#waitForExit(process, Math.max(1, startMs + limitMs - performance.now()));
 		if (ended === undefined) return {kind: 'failed', message: `it took longer than ${limitMs / 1000} s`};
 		const {code, how, output} = ended;
 		if (code === 0) return {kind: 'accepted'};
@@ -104,13 +151,53 @@ export class CommandRunner implements Runner {
 	end(): void {
 		this.#process?.kill();
 	}
+
+	/** @returns why the user cannot run the validator; undefined if the user can */
+	async #testAccess(user: Unprivileged): Promise<string | undefined> {
+		const trusted = await verifyBeforeStart(this.#plugin.file, START_MAX_MS);
+		if ('problem' in trusted) return trusted.problem;
+		const process = confine(unprivilegedArgv(trusted, user, '', TEST_ACCESS), {env: {}});
+		const ended = await this.#waitForExit(process, START_MAX_MS);
+		if (ended === undefined) return `it was not ready within ${START_MAX_MS / 1000} s`;
+		if (ended.code === 0) return undefined;
+		return ended.code === NO_ACCESS
+			? accessProblem(trusted.path, user.uid, 'a+rx')
+			: `cannot start it as validator-user ${user.uid}:${user.gid}: ${messageOf(ended.output, 200) || ended.how}`;
+	}
+
+	/** Kills the process group afterwards in any case. @returns undefined on timeout */
+	async #waitForExit(process: Confined, limitMs: number): Promise<ConfinedEnd | undefined> {
+		this.#process = process;
+		let timer: NodeJS.Timeout | undefined;
+		const late = new Promise<undefined>(resolve => {
+			timer = setTimeout(() => resolve(undefined), limitMs);
+		});
+		// A process that hangs in the kernel, where no signal reaches it, is not waited for either.
+		const ended = await Promise.race([process.ended, late]);
+		clearTimeout(timer);
+		process.kill();
+		this.#process = undefined;
+		return ended;
+	}
 }
 
 const RUNNER = fileURLToPath(new URL(`runner-process${extname(import.meta.url)}`, import.meta.url));
 /** Of JavaScript's own memory. */
 const HEAP_MAX_MIB = 128;
-/** A process that has not loaded its file by then never will. */
-const START_MAX_MS = 5000;
+
+const moduleArgv = (
+	{path: file, isReachableByAll}: TrustedPath,
+	user: Unprivileged | undefined,
+): string[] => [
+	...(user === undefined ? [] : ['setpriv', '--no-new-privs', '--']),
+	process.execPath,
+	'--no-warnings',
+	`--max-old-space-size=${HEAP_MAX_MIB}`,
+	// Without this flag, Node resolves /proc/PID/fd/N to the real path, which the user cannot reach.
+	...(user === undefined || isReachableByAll ? [] : ['--preserve-symlinks']),
+	RUNNER,
+	JSON.stringify({file, isReachableByAll, user} satisfies RunnerSetup),
+];
 
 const isAnswer = (message: unknown): message is RunnerAnswer =>
 	typeof message === 'object' && message !== null && 'kind' in message;
@@ -124,6 +211,7 @@ interface Started {
 /** A validator written in JavaScript, in a process of its own that stays and is asked again and again. */
 export class ModuleRunner implements Runner {
 	readonly #file: string;
+	readonly #user: Unprivileged | undefined;
 	#started: Promise<Started | {readonly problem: string}> | undefined;
 	#process: Confined | undefined;
 	/** Waits for the process's next message, or for the reason why there is none. */
@@ -132,7 +220,9 @@ export class ModuleRunner implements Runner {
 	/** Incremented by `end`, so that a launch in progress can detect it. */
 	#endCount = 0;
 
-	constructor({file}: PluginFile) {
+	/** @param user undefined: the validator keeps hekafsd's credentials. */
+	constructor({file}: PluginFile, user: Unprivileged | undefined) {
+		this.#user = user;
 		this.#file = file;
 	}
 
@@ -186,13 +276,7 @@ export class ModuleRunner implements Runner {
 			this.end();
 			return trusted;
 		}
-		const argv = [
-			process.execPath,
-			'--no-warnings',
-			`--max-old-space-size=${HEAP_MAX_MIB}`,
-			RUNNER,
-			trusted.path,
-		];
+		const argv = moduleArgv(trusted, this.#user);
 		const child: Confined = confine(argv, {
 			env: {},
 			onMessage: message => {

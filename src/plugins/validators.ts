@@ -9,6 +9,7 @@ import {
 	type ValidatorJob,
 	type ValidatorOutcome,
 } from './runners.ts';
+import {prepareValidatorUser, type TreeBase} from './validator-user.ts';
 
 /** How many contents wait for a validator at most, and for how long. */
 const QUEUE_MAX = 128;
@@ -129,6 +130,10 @@ interface ValidatorsOptions {
 	readonly limitMs: number;
 	/** Whether a content is accepted when its validator gives no answer. */
 	readonly onFailure: FailurePolicy;
+	/** The value of `--validator-user`: an account name or `UID:GID`. */
+	readonly user: string;
+	/** Omitted if validators are only loaded and never run. */
+	readonly tree?: TreeBase;
 	readonly log: (text: string) => void;
 }
 
@@ -155,8 +160,19 @@ interface Unfit {
 	readonly retryAtMs: number;
 }
 
-const runnerOf = (file: PluginFile): Runner =>
-	file.kind === 'module' ? new ModuleRunner(file) : new CommandRunner(file);
+/** Creates a validator's runner and loads the validator. A runner that fails to load is stopped. */
+const loadRunner = async (
+	file: PluginFile,
+	options: ValidatorsOptions,
+): Promise<{readonly runner: Runner; readonly patterns: readonly string[]} | {readonly problem: string}> => {
+	const user = await prepareValidatorUser(options.user, options.tree);
+	if (user !== undefined && 'problem' in user) return user;
+	const runner = file.kind === 'module' ? new ModuleRunner(file, user) : new CommandRunner(file, user);
+	const patterns = await runner.load();
+	if (!('problem' in patterns)) return {runner, patterns};
+	runner.end();
+	return patterns;
+};
 
 export class Validators {
 	readonly #o: ValidatorsOptions;
@@ -236,11 +252,9 @@ export class Validators {
 	/** A version that can't be used does not take the place of one that can. @returns whether it is in use */
 	async #load(file: PluginFile): Promise<boolean> {
 		const {name, stamp} = file;
-		const runner = runnerOf(file);
-		const patterns = await runner.load();
-		if ('problem' in patterns) {
-			runner.end();
-			const {problem} = patterns;
+		const loaded = await loadRunner(file, this.#o);
+		if ('problem' in loaded) {
+			const {problem} = loaded;
 			const known = this.#unfit.get(name);
 			const before = known?.stamp === stamp ? known : undefined;
 			const failures = (before?.failures ?? 0) + 1;
@@ -250,6 +264,7 @@ export class Validators {
 			if (problem !== before?.problem) this.#o.log(`validator ${name} can't be used: ${problem}${instead}`);
 			return false;
 		}
+		const {runner, patterns} = loaded;
 		this.#unfit.delete(name);
 		this.#loaded.get(name)?.validator.end();
 		this.#loaded.set(name, {stamp, validator: new Validator(name, patterns, runner, this.#o.limitMs)});

@@ -114,3 +114,16 @@ export const usageErrorOf = (error: CommanderError, help: string): HekafsError =
 		remedy: [...(advice === undefined ? [] : [advice]), `See: ${help}`].join(' '),
 	});
 };
+
+/** Node's setuid and setgid accept no larger ID. */
+const MAX_ID = 2 ** 31 - 1;
+
+/**
+ * Accepts an account name or `UID:GID`. Does not check that the account exists.
+ * @throws InvalidArgumentError for anything else, including a UID without a GID.
+ */
+export const parseUser = (value: string): string => {
+	const isNumeric = /^\d+:\d+$/.test(value) && value.split(':').every(id => Number(id) <= MAX_ID);
+	if (isNumeric || /^[a-z_][\w.@-]*$/i.test(value)) return value;
+	throw new InvalidArgumentError('Expected an account name, or UID:GID such as 990:990.');
+};

@@ -103,6 +103,8 @@ export interface DaemonConfig {
 	readonly validatorLimitMs: number;
 	/** Whether a content is accepted when its validator gives no answer. */
 	readonly validatorFailure: FailurePolicy;
+	/** The user that validators run as: an account name or `UID:GID`. */
+	readonly validatorUser: string;
 	/** The socket that hfs_config uses: `<run>/control.sock`. */
 	readonly controlSocket: string;
 }
@@ -176,6 +178,7 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 		plugins: flags.plugins,
 		validatorLimitMs: flags.validatorLimit * 1000,
 		validatorFailure: flags.validatorFailure,
+		validatorUser: flags.validatorUser,
 		controlSocket: controlSocketIn(flags.run),
 	};
 	check(config, configFile);

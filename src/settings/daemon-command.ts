@@ -1,6 +1,7 @@
 /** The program hekafsd with its flags: help, manual page and what may stand in the configuration file are made from it. */
 import {Command} from 'commander';
 import {SPLIT_BRAIN_POLICIES, type SplitBrainPolicy} from '../repair/split-brain.ts';
+import {DEFAULT_VALIDATOR_USER} from '../plugins/validator-user.ts';
 import {FAILURE_POLICIES, type FailurePolicy} from '../plugins/validators.ts';
 import {
 	parseAddress,
@@ -10,6 +11,7 @@ import {
 	parsePath,
 	parsePort,
 	parseSeconds,
+	parseUser,
 	parseWord,
 	type BackendConfig,
 	type ListenAddress,
@@ -51,6 +53,7 @@ export interface Flags {
 	plugins: string;
 	validatorLimit: number;
 	validatorFailure: FailurePolicy;
+	validatorUser: string;
 	config?: string;
 	checkConfig?: true;
 }
@@ -147,6 +150,12 @@ const addPlugins = (command: Command): Command =>
 			'a file whose validator comes to no answer: refuse, or accept',
 			parseWord(FAILURE_POLICIES),
 			'refuse',
+		)
+		.option(
+			'--validator-user <user>',
+			'run validators as this account, or as UID:GID; root gives them full privileges',
+			parseUser,
+			DEFAULT_VALIDATOR_USER,
 		);
 
 /** The program hekafsd with its flags. */

@@ -108,7 +108,10 @@ const daemonPage = (model: CommandModel): Page => ({
 			[
 				terms(
 					['/etc/hekafs.conf', 'settings of this node.'],
-					['/etc/hekafs.d', 'validators, and hooks in `hooks.d`.'],
+					[
+						'/etc/hekafs.d',
+						'validators, and hooks in `hooks.d`. Each file and its whole path must be writable by root only. Validators run as `--validator-user`, hooks as root.',
+					],
 					['/etc/hekafs', 'the configuration; see hekafs(7).'],
 					['/var/lib/hekafs', 'state, secret and bricks; must outlive a reboot.'],
 					['/run/hekafs', 'control socket, process ids, private mounts.'],

@@ -41,7 +41,7 @@ test.serial('however much it is asked, its end is waited for once', async t => {
 		processes.push(new FakeProcess(onMessage!));
 		return processes.at(-1)!;
 	});
-	const runner = new ModuleRunner(FILE);
+	const runner = new ModuleRunner(FILE, undefined);
 	t.deepEqual(await runner.load(), ['*']);
 	for (let i = 0; i < QUESTIONS; i++) t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'});
 	t.is(processes.length, 1);
@@ -64,7 +64,7 @@ test.serial('each exit code of a command but 0 refuses, unless the shell could n
 		ended: Promise.resolve({code, how: 'it ended', output: 'line 3'}),
 		kill: () => undefined,
 	}));
-	const runner = new CommandRunner({...FILE, kind: 'command'});
+	const runner = new CommandRunner({...FILE, kind: 'command'}, undefined);
 	for (const [ended, kind] of [
 		[0, 'accepted'],
 		[1, 'refused'],

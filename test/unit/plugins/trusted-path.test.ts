@@ -111,7 +111,7 @@ test('does not start a validator whose path became unsafe after the scan', async
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
 	const file = (await readFolder(at('etc/plugins'))).files[0]!;
 	chmodSync(at('hop'), 0o777);
-	for (const runner of [new CommandRunner(file), new ModuleRunner(file)])
+	for (const runner of [new CommandRunner(file, undefined), new ModuleRunner(file, undefined)])
 		t.regex(JSON.stringify(await runner.run(JOB, 60_000)), /"failed".*hop is writable/);
 	t.false(existsSync(at('ran')));
 });
@@ -119,7 +119,7 @@ test('does not start a validator whose path became unsafe after the scan', async
 test('executes the resolved path of a validator', async t => {
 	const at = createTree(t, ['opt/bin/check'], CHAIN);
 	writeFileSync(at('opt/bin/check'), '#!/bin/sh\necho "$0"; exit 1\n');
-	const runner = new CommandRunner((await readFolder(at('etc/plugins'))).files[0]!);
+	const runner = new CommandRunner((await readFolder(at('etc/plugins'))).files[0]!, undefined);
 	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'refused', message: at('opt/bin/check')});
 });
 

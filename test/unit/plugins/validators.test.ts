@@ -104,7 +104,7 @@ test('one that could not be loaded is tried again though its file is the same; i
 	});
 	const said: string[] = [];
 	const log = (text: string): void => void said.push(text);
-	const validators = new Validators({directory, limitMs: 1000, onFailure: 'refuse', log});
+	const validators = new Validators({directory, limitMs: 1000, onFailure: 'refuse', user: 'root', log});
 	write('one');
 	t.false(await validators.renew());
 	t.deepEqual(validators.problems, [{name: 'v.mjs', problem: 'it was ended by SIGKILL'}]);

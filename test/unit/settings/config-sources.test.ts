@@ -61,6 +61,7 @@ test('every setting with a value can stand in the file, and none is without an o
 		watchers: 'off',
 		'validator-limit': '2',
 		'validator-failure': 'accept',
+		'validator-user': 'checker',
 	};
 	const value = (key: string): string =>
 		values[key] ?? (/port/.test(key) ? '82' : /timeout|deadline|workers/.test(key) ? '4' : `/x/${key}`);

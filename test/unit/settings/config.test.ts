@@ -39,6 +39,7 @@ test('without flags: the paths and ports of DESIGN', t => {
 		plugins: '/etc/hekafs.d',
 		validatorLimitMs: 1000,
 		validatorFailure: 'refuse',
+		validatorUser: '65529:65529',
 		controlSocket: '/run/hekafs/control.sock',
 	});
 });
@@ -48,7 +49,7 @@ test('every flag is taken over', t => {
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
 		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --copy-limit 3 ' +
-		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-limit 0.5 --validator-failure accept';
+		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-limit 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -77,8 +78,18 @@ test('every flag is taken over', t => {
 		plugins: '/p',
 		validatorLimitMs: 500,
 		validatorFailure: 'accept',
+		validatorUser: 'checker',
 		controlSocket: '/r/control.sock',
 	});
+});
+
+test('--validator-user rejects a lone UID, an ID out of range and a name that looks like a flag', t => {
+	for (const value of ['1000', '1:', '4294967295:1', '1:4294967296', '-x', ''])
+		t.throws(
+			() => parseDaemonConfig([`--validator-user=${value}`]),
+			{message: /--validator-user.* is invalid/},
+			value,
+		);
 });
 
 test('paths become absolute and normal; bricks follow the state', t => {
