@@ -343,6 +343,9 @@ const KINDS_REFUSED: Readonly<Record<string, string>> = {
 	s: 'a socket',
 };
 
+/** The overlay refuses to create a top-level `.meta`, so a restore would fail halfway. Matches the rest of a `MEMBER_LINE`. */
+const GLUSTER_META_MEMBER = /^(?:\.\/)?\.meta(?:$|\/| -> | link to )/;
+
 const isSafeName = (name: string): boolean => {
 	const parts = name.replace(/^\.\//, '').split('/');
 	return name !== '' && !name.startsWith('/') && !parts.includes('..') && parts[0] !== HIDDEN;
@@ -352,6 +355,7 @@ const isSafeName = (name: string): boolean => {
 const problemOf = (line: string): string | undefined => {
 	const [, type = '', rest = ''] = MEMBER_LINE.exec(line) ?? [];
 	const named = rest.slice(0, 200);
+	if (GLUSTER_META_MEMBER.test(rest)) return `a name in .meta, which is reserved by GlusterFS: ${named}`;
 	switch (type) {
 		case '-':
 		case 'd':

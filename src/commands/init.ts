@@ -83,7 +83,7 @@ const walk = async (base: string, path: string, budget: Budget, tree: InitEntry[
 		if (!isInitPath(child))
 			throw refused(
 				`${join(base, child)} can't be part of the tree`,
-				`.hekafs belongs to HekaFS, and directories are at most ${INIT_LIMITS.depth} deep. Move it away.`,
+				`The top-level names .hekafs, .meta and .glusterfs* are reserved, and directories are at most ${INIT_LIMITS.depth} deep. Move it away.`,
 			);
 		spend(budget, 'entries', 1);
 		const entry = await readEntry(join(base, child), child, budget);

@@ -16,8 +16,9 @@ export type InitEntry =
 	| (Owned & {readonly kind: 'file'; readonly mode: number; readonly content: Buffer})
 	| (Owned & {readonly kind: 'symlink'; readonly target: string});
 
-/** Top-level names that belong to HekaFS, or that GlusterFS refuses on a brick (EPERM). */
-const isReserved = (name: string): boolean => name === '.hekafs' || name.startsWith('.glusterfs');
+/** Top-level names that belong to HekaFS, or to GlusterFS: `.meta` in a mount, `.glusterfs*` on a brick. */
+const isReserved = (name: string): boolean =>
+	name === '.hekafs' || name === '.meta' || name.startsWith('.glusterfs');
 
 /** Limits of a tree: a configuration, not a data store. */
 export const INIT_LIMITS = {entries: 10_000, bytes: 16 * 1024 * 1024, depth: 32} as const;

@@ -4,7 +4,7 @@ import {FOPEN} from '../../fuse/wire/abi.ts';
 import {DIRENT64, getdents64, nameLengthOf} from '../../posix/names.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, lseek, O} from '../../posix/files.ts';
-import {type Context, isVirtualName} from '../context.ts';
+import {type Context, isReservedName} from '../context.ts';
 import {ListedNames, keyOf} from './listed-names.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
 import {isSettled} from '../caches/kept-pages.ts';
@@ -166,14 +166,14 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	 */
 	const giveChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
 		const {data, words} = chunk;
-		// The root hides the backing's `.hekafs`.
+		// The root hides the backing's `.hekafs` and `.meta`.
 		const looksAtNames = directory.nodeid === ROOT_NODE;
 		let last = -1;
 		let full = false;
 		for (let left = attributes; chunk.at < chunk.size; left--) {
 			const key = keyOf(data, chunk.at + DIRENT64.name);
 			const isLeftOut =
-				names.has(key) || (looksAtNames && isVirtualName(directory.nodeid, nameAt(chunk, chunk.at)));
+				names.has(key) || (looksAtNames && isReservedName(directory.nodeid, nameAt(chunk, chunk.at)));
 			if (!isLeftOut) {
 				const given = left > 0 ? giveEntry(chunk, directory, sink) : sink.addRecord(data, words, chunk.at);
 				if (!given) {

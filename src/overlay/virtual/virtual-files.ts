@@ -16,7 +16,7 @@ import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {type Board} from './board.ts';
-import {isVirtualName} from '../context.ts';
+import {isGlusterMetaName, isVirtualName} from '../context.ts';
 import {type Guard} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
 import {S_IFDIR, S_IFREG} from '../tables/identity.ts';
@@ -72,6 +72,7 @@ export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): File
 const names = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
 	lookup(caller, parent, name) {
 		if (isVirtualName(parent, name)) return virtual.directoryEntry();
+		if (isGlusterMetaName(parent, name)) return -ENOENT;
 		return isVirtualNode(parent) ? virtual.lookup(parent, name) : backing.lookup(caller, parent, name);
 	},
 	symlink: (caller, parent, ...rest) =>

@@ -233,6 +233,7 @@ const wrongTrees: Record<string, unknown[]> = {
 	'an absolute path': [{...file, path: '/f'}],
 	'an empty name': [{...file, path: 'a//f'}],
 	"HekaFS' own directory": [{...dir, path: '.hekafs'}],
+	"GlusterFS' virtual directory": [{...dir, path: '.meta'}],
 	'a name with NUL': [{...file, path: 'a\0b'}],
 	'a name of 256 bytes': [{...file, path: 'x'.repeat(256)}],
 	'a file before its directory': [{...file, path: 'd/f'}, dir],
