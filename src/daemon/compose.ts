@@ -332,7 +332,8 @@ const build = (
 		page,
 		plugins,
 		echo,
-		trust, client,
+		trust,
+		client,
 	};
 };
 

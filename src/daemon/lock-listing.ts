@@ -61,7 +61,10 @@ export const lockListingOf = (
 			const nodes = new Map<NodeUuid, string>([
 				// The servers are known even while glusterd is down.
 				...(node.state?.set.servers ?? []).map(({uuid, address}) => [uuid, address] as const),
-				...discovery.members().filter(({joined}) => joined !== false).map(({uuid, addresses}) => [uuid, addresses[0] ?? uuid] as const),
+				...discovery
+					.members()
+					.filter(({joined}) => joined !== false)
+					.map(({uuid, addresses}) => [uuid, addresses[0] ?? uuid] as const),
 				[node.self, os.hostname()],
 			]);
 			const parts = await collectLocks(nodes, async peer =>

@@ -36,13 +36,17 @@ const retireServer = async (
 		await changes.retire({...asker, subject, force: false});
 		return;
 	}
-	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(() => undefined, (error: unknown) => error);
+	const failure = await peers.send(subject, PEER_PATHS.retire, {}, RETIRE_TIMEOUT_MS).then(
+		() => undefined,
+		(error: unknown) => error,
+	);
 	// The server set decides, not the answer: the answer may have been lost, or be false.
 	await changes.atRest(asker.progress);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject))
 		throw new HekafsError('HEKAFS_REFUSED', 'The config server did not retire, so its key is still valid', {
 			cause: failure,
-			remedy: 'Run the command again when `hfs_config status` says healthy. If the node is compromised, disconnect it first.',
+			remedy:
+				'Run the command again when `hfs_config status` says healthy. If the node is compromised, disconnect it first.',
 		});
 };
 

@@ -287,7 +287,8 @@ test('a report of another version is not shown as if it were understood', async 
 test('token prints the token alone on standard output, and rejects a wrong --ttl', async t => {
 	await using node = await startNode();
 	t.deepEqual(await run(...at(node), 'token', '--ttl', '15m'), {code: EXIT.ok, out: 'hekafs1.x\n', err: ''});
-	for (const ttl of ['0s', '31d', 'soon']) t.is((await run(...at(node), 'token', '--ttl', ttl)).code, EXIT.usage);
+	for (const ttl of ['0s', '31d', 'soon'])
+		t.is((await run(...at(node), 'token', '--ttl', ttl)).code, EXIT.usage);
 	t.deepEqual(node.calls, [{name: 'token', request: {ttlMs: 900_000}}]);
 });
 
