@@ -34,6 +34,7 @@ import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts'
 import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} from '../gluster/volfile.ts';
 import {isBrickReachable} from '../keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
+import {rateLimitedProbe} from './probe-rate.ts';
 import {backingStore} from './store.ts';
 
 export interface GlusterPortsOptions {
@@ -183,7 +184,11 @@ export class GlusterPorts implements Mounts, Bricks {
 			store: backingStore(backings.of('changes')),
 			backingOf: user => backings.of(user),
 			up,
-			reachable: async () => this.reachable(set),
+			reachable: rateLimitedProbe(
+				set,
+				async server => this.#canConnect(server, CONNECT_TIMEOUT_MS),
+				() => this.#o.keys.keyring.validKeys.length,
+			),
 			alive: async () => Promise.resolve(mount.alive()),
 			end: async () => {
 				await backings[Symbol.asyncDispose]();
