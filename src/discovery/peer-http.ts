@@ -97,9 +97,8 @@ export const askAddress = async (
 			// One of the two keyrings may be stale.
 			const {records, has} = await sync('chain');
 			answer = records.length > 0 ? await attempt() : undefined;
-			return (
-				answer ?? {kind: 'untrusted', problem: `${where}: it is not in the same cluster as this node`, has}
-			);
+			if (answer === undefined)
+				return {kind: 'untrusted', problem: `${where}: it is not in the same cluster as this node`, has};
 		}
 		if (answer.kind === 'report' && answer.report.keyring !== credentials.keyring.digest)
 			await sync('all').catch(() => undefined);

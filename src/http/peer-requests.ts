@@ -5,7 +5,7 @@ import {type ChangeRequest, type Question} from '../heal/ports.ts';
 import {setChangeSchema} from '../membership/change.ts';
 import {cleanText, decodeJson} from '../membership/decode.ts';
 import {PEER_STATUS_PATH} from '../discovery/peer-http.ts';
-import {KEYRING_PATH, type SyncReply, syncRequestSchema} from '../keys/keyring-sync.ts';
+import {KEYRING_PATH, type SyncReply, type SyncRequest, syncRequestSchema} from '../keys/keyring-sync.ts';
 import {
 	type Fingerprint,
 	type KeyRecord,
@@ -80,7 +80,7 @@ export interface JoinReply {
 /** The requests about keys. The first two are open to clients whose key is not listed. */
 export interface TrustRequests {
 	/** Merges signed records, and returns those that the client's key may read. */
-	keyring(records: readonly KeyRecord[], client: Fingerprint): SyncReply;
+	keyring(request: SyncRequest, client: Fingerprint): SyncReply;
 	/** @param certificate The client's, DER in base64. */
 	admit(request: JoinRequest, certificate: string): Promise<JoinReply>;
 	/** The peers that this node's glusterd lists now. */
@@ -166,8 +166,8 @@ export const parseReachRequest = (body: Uint8Array): Omit<ReachRequest, 'from'> 
 	parse(body, reachRequestSchema);
 
 /** Parses a keyring request. Throws as above. */
-export const parseKeyringRequest = (body: Uint8Array): readonly KeyRecord[] =>
-	parse(body, syncRequestSchema, MAX_KEYRING_BYTES).records;
+export const parseKeyringRequest = (body: Uint8Array): SyncRequest =>
+	parse(body, syncRequestSchema, MAX_KEYRING_BYTES);
 
 const joinSchema = z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema});
 

@@ -125,7 +125,7 @@ const answerPeer = async (
 	if (from !== undefined) onMember(request);
 	const handle = async (): Promise<object> => {
 		if (route.kind === 'enrollment') {
-			const maxBytes = from === undefined ? undefined : route.maxBodyBytes;
+			const maxBytes = route.maxBodyBytes?.[from === undefined ? 'others' : 'members'];
 			return route.handle(await readBody(request, maxBytes ?? PEER_MAX_BODY_BYTES), certificate);
 		}
 		if (from === undefined) throw unauthenticated("the client's key is not in the keyring, or was revoked");

@@ -1,4 +1,5 @@
 /** The table of the paths that hekafsd answers, and from where they can be used. */
+import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {fingerprintOf, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
@@ -74,8 +75,8 @@ export type Route =
 	/** A POST of any client with a certificate. The body carries its own proof: a token, or signed records. */
 	| (Common & {
 			readonly kind: 'enrollment';
-			/** The limit for a member's body. Other clients get PEER_MAX_BODY_BYTES. */
-			readonly maxBodyBytes?: number;
+			/** Default: PEER_MAX_BODY_BYTES for both. */
+			readonly maxBodyBytes?: {readonly members: number; readonly others: number};
 			/** @param certificate The client's, DER in base64. */
 			readonly handle: (body: Uint8Array, certificate: string) => Promise<object> | object;
 	  })
@@ -264,7 +265,7 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 			kind: 'enrollment',
 			path: PEER_PATHS.keyring,
 			doors: TLS,
-			maxBodyBytes: MAX_KEYRING_BYTES,
+			maxBodyBytes: {members: MAX_KEYRING_BYTES, others: MAX_CHAIN_BYTES},
 			handle: (body, certificate) => trust.keyring(parseKeyringRequest(body), fingerprintOf(certificate)),
 		},
 		{

@@ -98,6 +98,8 @@ export class KeyStore implements Credentials {
 	readonly #listeners = new Set<KeyringListener>();
 	#key: NodeKey;
 	#keyring: Keyring;
+	#persisted: Keyring;
+	#failed: Keyring | undefined;
 
 	private constructor(
 		self: NodeUuid,
@@ -111,6 +113,7 @@ export class KeyStore implements Credentials {
 		this.#log = log;
 		this.#key = key;
 		this.#keyring = readKeyring(keyringFileIn(directories.state));
+		this.#persisted = this.#keyring;
 		this.#writeCertificateLists(this.#keyring);
 	}
 
@@ -169,21 +172,32 @@ export class KeyStore implements Credentials {
 		this.#apply(keyring);
 	}
 
-	/** Accepted records take effect even if they cannot be persisted: after a restart, the peers supply them again. */
+	/** Accepted records take effect even if they cannot be persisted; `flush` then has to write them later. */
 	merge(records: readonly KeyRecord[]): void {
 		const merged = this.#keyring.merge(records);
 		if (merged === this.#keyring) return;
-		for (const step of [() => this.#persist(merged), () => this.#apply(merged)]) {
-			try {
-				step();
-			} catch (error) {
-				this.#log(`could not store the keyring: ${inOneLine(error)}`);
-			}
+		try {
+			this.#apply(merged);
+		} catch (error) {
+			this.#log(`could not apply the keyring: ${inOneLine(error)}`);
+		}
+		this.flush();
+	}
+
+	/** Persists the keyring if the file is out of date, as after a full disk. Logs a failure once, and never throws. */
+	flush(): void {
+		if (this.#persisted === this.#keyring) return;
+		try {
+			this.#persist(this.#keyring);
+		} catch (error) {
+			if (this.#failed !== this.#keyring) this.#log(`could not store the keyring: ${inOneLine(error)}`);
+			this.#failed = this.#keyring;
 		}
 	}
 
-	#persist({records}: Keyring): void {
-		replaceFile(keyringFileIn(this.#directories.state), encodeJson({format: 1, records}));
+	#persist(keyring: Keyring): void {
+		replaceFile(keyringFileIn(this.#directories.state), encodeJson({format: 1, records: keyring.records}));
+		this.#persisted = keyring;
 	}
 
 	/** If the lists cannot be written, the keyring stays as it was, so that the next merge tries again. */

@@ -13,7 +13,19 @@ import {type TlsConnection} from './tls-client.ts';
 
 export const KEYRING_PATH = '/v1/peer/keyring';
 
-export const syncRequestSchema = z.object({records: keyRecordsSchema});
+/** The limit for a message from a node whose key is not listed: a chain of some 250 keys. */
+export const MAX_CHAIN_BYTES = 256 * 1024;
+
+export interface SyncRequest {
+	readonly records: readonly KeyRecord[];
+	/** `chain` asks only for the records that prove the server's key. */
+	readonly want: 'all' | 'chain';
+}
+
+export const syncRequestSchema: z.ZodType<SyncRequest> = z.object({
+	records: keyRecordsSchema,
+	want: z.enum(['all', 'chain']),
+});
 
 export interface SyncReply {
 	/** Empty if the server does not know the client's key. */
@@ -33,17 +45,19 @@ const replySchema: z.ZodType<SyncReply> = z.object({
 export const answerSync = (
 	credentials: Credentials,
 	client: Fingerprint,
-	records: readonly KeyRecord[],
+	{records, want}: SyncRequest,
 	hasFilesystem: boolean,
 ): SyncReply => {
 	credentials.merge(records);
 	const {keyring} = credentials;
 	const has = keyring.isEmpty ? (hasFilesystem ? 'filesystem' : 'nothing') : 'keyring';
-	return {records: keyring.recordsFor(client), has};
+	const visible = keyring.recordsFor(client);
+	const isChainEnough = want === 'chain' && visible.length > 0;
+	return {records: isChainEnough ? keyring.chainOf(credentials.key.fingerprint) : visible, has};
 };
 
 /**
- * The client's side. A server whose key is not valid in this node's keyring is sent no records.
+ * The client's side. A server whose key is not valid in this node's keyring is sent no records, and may only prove its key.
  * @param send `chain` sends only what proves this node's key. Use it when the server does not know the key, and accepts only small requests.
  * @throws Error if the reply is not valid; as `TlsConnection.post`.
  */
@@ -54,8 +68,13 @@ export const syncKeyring = async (
 ): Promise<SyncReply> => {
 	const {keyring, key} = credentials;
 	const offered = send === 'all' ? keyring.records : keyring.chainOf(key.fingerprint);
-	const records = keyring.ownerOf(connection.fingerprint) === undefined ? [] : offered;
-	const {status, body} = await connection.post(KEYRING_PATH, {records}, MAX_KEYRING_BYTES);
+	const isTrusted = keyring.ownerOf(connection.fingerprint) !== undefined;
+	const request: SyncRequest = isTrusted ? {records: offered, want: 'all'} : {records: [], want: 'chain'};
+	const {status, body} = await connection.post(
+		KEYRING_PATH,
+		request,
+		isTrusted ? MAX_KEYRING_BYTES : MAX_CHAIN_BYTES,
+	);
 	if (status !== 200) throw new Error(`it answered with HTTP status ${status}`);
 	const reply = decodeJson(body, replySchema, MAX_KEYRING_BYTES);
 	if (!reply.ok) throw new Error(`its keyring is not valid: ${reply.problem}`);

@@ -119,7 +119,8 @@ export const readNodeKey = (file: string): NodeKey | undefined => {
 		if (error instanceof HekafsError) throw error;
 		throw new HekafsError('HEKAFS_STATE_INVALID', `The private key ${file} is damaged`, {
 			cause: error,
-			remedy: 'Move the file away, start hekafsd, and join the cluster again with `hfs_config join TOKEN`.',
+			remedy:
+				'Move the file away, start hekafsd, and join the cluster again with `hfs_config join TOKEN`. If there is no other member, move keyring.json away too.',
 		});
 	} finally {
 		closeSync(fd);

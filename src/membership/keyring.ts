@@ -28,6 +28,8 @@ export interface KeyAddition {
 export interface KeyRevocation {
 	readonly kind: 'revoke';
 	readonly key: Fingerprint;
+	/** The key's owner, as the signer believed. A signer that was misled about the owner revokes nothing. */
+	readonly node: NodeUuid;
 	readonly cause: 'removed' | 'detached' | 'replaced';
 	/** IDs of the records signed by `key` that stay valid. Any other record signed by it is void, whatever time it claims. */
 	readonly upholds: readonly string[];
@@ -56,7 +58,22 @@ export interface MemberKey extends KeyAddition {
 const hash = z.string().regex(/^[0-9a-f]{64}$/);
 const signed = {at: timeSchema, signer: hash, signature: z.base64().max(256)};
 
-export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = z.array(
+/** `z.array` collects an issue for every invalid element, which an unauthenticated sender could use to exhaust memory. This stops at the first. */
+const listOf = <T>(element: z.ZodType<T>): z.ZodType<readonly T[]> =>
+	z.custom<readonly unknown[]>(Array.isArray, 'not a list').transform((values, context) => {
+		const parsed: T[] = [];
+		for (const value of values) {
+			const result = element.safeParse(value);
+			if (!result.success) {
+				context.addIssue({code: 'custom', message: `entry ${parsed.length} is not valid`});
+				return z.NEVER;
+			}
+			parsed.push(result.data);
+		}
+		return parsed;
+	});
+
+export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = listOf(
 	z.discriminatedUnion('kind', [
 		z.object({
 			kind: z.literal('add'),
@@ -68,8 +85,9 @@ export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = z.array(
 		z.object({
 			kind: z.literal('revoke'),
 			key: hash,
+			node: nodeUuidSchema,
 			cause: z.enum(['removed', 'detached', 'replaced']),
-			upholds: z.array(hash),
+			upholds: listOf(hash),
 			...signed,
 		}),
 	]),
@@ -87,7 +105,7 @@ const canonical = (record: KeyRecord): string =>
 		record.signer,
 		...(record.kind === 'add'
 			? [record.node, record.name, record.certificate]
-			: [record.key, record.cause, record.upholds]),
+			: [record.key, record.node, record.cause, record.upholds]),
 	]);
 
 const idOf = (record: KeyRecord): string => sha256(canonical(record));
@@ -178,10 +196,10 @@ export class Keyring {
 		return this.#append({kind: 'add', ...key}, signer, now);
 	}
 
-	/** Signs and appends a revocation. The records that this replica holds from the revoked key stay valid. */
+	/** Signs and appends a revocation. The records that this replica holds from the revoked key stay valid. `key` must be listed. */
 	revoke(key: Fingerprint, cause: KeyRevocation['cause'], signer: RecordSigner, now: Date): Keyring {
 		const upholds = this.records.filter(record => record.signer === key).map(idOf);
-		return this.#append({kind: 'revoke', key, cause, upholds}, signer, now);
+		return this.#append({kind: 'revoke', key, node: this.#keys.get(key)!.node, cause, upholds}, signer, now);
 	}
 
 	/**
@@ -238,20 +256,21 @@ export const EMPTY_KEYRING = new Keyring([]);
 class MergeState {
 	readonly records: KeyRecord[] = [];
 	readonly #ids = new Set<string>();
-	readonly #certificates = new Map<Fingerprint, string>();
+	readonly #additions = new Map<Fingerprint, KeyAddition>();
 	readonly #revocations = new Map<Fingerprint, KeyRevocation[]>();
 
-	/** Drops the records whose signer has no addition before them. */
+	/** Drops the records whose signer or revoked key has no addition before them. */
 	constructor(records: readonly KeyRecord[]) {
 		for (const [index, record] of records.entries())
-			if (index === 0 || this.#certificates.has(record.signer)) this.#push(record);
+			if (index === 0 || this.#hasKnownKeys(record)) this.#push(record);
 	}
 
 	/** @returns The signer's certificate if the record is new and its signer may have signed it. */
 	signerOfNew(record: KeyRecord): string | undefined {
 		const id = idOf(record);
 		const isUpheld = (this.#revocations.get(record.signer) ?? []).every(({upholds}) => upholds.includes(id));
-		return isUpheld && !this.#ids.has(id) ? this.#certificates.get(record.signer) : undefined;
+		const isAcceptable = isUpheld && !this.#ids.has(id) && this.#hasKnownKeys(record);
+		return isAcceptable ? this.#additions.get(record.signer)?.certificate : undefined;
 	}
 
 	accept(record: KeyRecord): MergeState {
@@ -266,10 +285,16 @@ class MergeState {
 		return this;
 	}
 
+	#hasKnownKeys(record: KeyRecord): boolean {
+		const isTargetKnown = record.kind === 'add' || this.#additions.get(record.key)?.node === record.node;
+		return isTargetKnown && this.#additions.has(record.signer);
+	}
+
 	#push(record: KeyRecord): void {
 		this.records.push(record);
 		this.#ids.add(idOf(record));
-		if (record.kind === 'add') this.#certificates.set(fingerprintOf(record.certificate), record.certificate);
-		else this.#revocations.set(record.key, [...(this.#revocations.get(record.key) ?? []), record]);
+		const key = record.kind === 'add' ? fingerprintOf(record.certificate) : record.key;
+		if (record.kind === 'revoke') this.#revocations.set(key, [...(this.#revocations.get(key) ?? []), record]);
+		else if (!this.#additions.has(key)) this.#additions.set(key, record);
 	}
 }

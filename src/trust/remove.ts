@@ -6,7 +6,7 @@ import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
-import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
+import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {
 	distribute,
 	nameOf,
@@ -20,6 +20,18 @@ import {poolsOfServers} from './pool.ts';
 /** Revoking a server's key would take its brick out of the quorum. */
 const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =>
 	hasServer(set, uuid) || (pending !== null && hasServer(pending.change.to, uuid));
+
+/**
+ * Merges instead of committing, so that a full state disk does not prevent a revocation.
+ * @throws HekafsError HEKAFS_NO_SPACE if not even the run directory can be written.
+ */
+const revoke = (keys: TrustContext['keys'], member: NodeUuid, cause: 'removed' | 'detached'): void => {
+	keys.merge(withoutKeysOf(keys, member, cause).records);
+	if (keys.keyring.keysOf(member).length > 0)
+		throw new HekafsError('HEKAFS_NO_SPACE', `The key was not revoked: cannot write ${keys.files.members}`, {
+			remedy: 'Free some space there, then try again.',
+		});
+};
 
 /** Longer than the other node works on a request. */
 const RETIRE_TIMEOUT_MS = 65_000;
@@ -53,7 +65,7 @@ const retireServer = async (
 /**
  * Retires the node if it is a config server, revokes its keys, and distributes the revocation. Safe to run again.
  * @returns A text for the admin. `health` is `degraded` if a config server has not confirmed the revocation.
- * @throws HekafsError HEKAFS_REFUSED for this node itself or one that never joined; HEKAFS_NOT_JOINED; the errors of `Changes.retire`.
+ * @throws HekafsError HEKAFS_REFUSED for this node itself, for one that never joined, or without quorum; HEKAFS_NOT_JOINED; the errors of `Changes.retire`.
  */
 export const removeMember = async (
 	context: TrustContext,
@@ -67,7 +79,16 @@ export const removeMember = async (
 			remedy: 'Run the command on another member.',
 		});
 	await requireKeyring(context);
-	await changes.atRest(asker.progress);
+	const {verdict, reasons} = await changes.atRest(asker.progress);
+	// With a stale server set, this could revoke a config server without retiring it.
+	if (verdict !== 'agreed')
+		throw new HekafsError(
+			'HEKAFS_REFUSED',
+			`Cannot remove a node without quorum: ${reasons[0]?.text ?? ''}`,
+			{
+				remedy: 'Run the command on a member whose `hfs_config status` is healthy or degraded.',
+			},
+		);
 	const {answers} = await context.discovery.askNow();
 	const name = nameOf(context, subject);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject)) {
@@ -78,7 +99,7 @@ export const removeMember = async (
 			remedy: 'List the members with `hfs_config members`.',
 		});
 	await node.ports.atStep?.('remove:retired');
-	keys.commit(withoutKeysOf(keys, subject, 'removed'));
+	revoke(keys, subject, 'removed');
 	await node.ports.atStep?.('remove:committed');
 	const confirmed = await distribute(context);
 	const missed = otherMembers(context).filter(uuid => !confirmed.has(uuid));
@@ -94,22 +115,19 @@ export const removeMember = async (
 };
 
 /**
- * Whether the servers agree that a node has left glusterd's pool. One server alone does not decide: its glusterd may have lost its peers.
+ * Whether more than half of the servers agree that a node has left glusterd's pool. One server alone does not decide: its glusterd may have lost its peers.
  * @param pools The peers of each server that answered.
  */
 export const isDetached = (
 	uuid: NodeUuid,
 	set: ServerSet,
 	pools: ReadonlyMap<NodeUuid, ReadonlySet<NodeUuid>>,
-): boolean => {
-	const without = new Set([...pools].filter(([, pool]) => !pool.has(uuid)).map(([server]) => server));
-	return hasQuorum(set, without) && without.size * 2 > pools.size;
-};
+): boolean => [...pools.values()].filter(pool => !pool.has(uuid)).length * 2 > set.servers.length;
 
 /**
  * On a config server, revokes the keys of members that were detached. A config server keeps its key until it is retired.
  * @param peers This node's last result of `gluster peer status`; the servers are asked only if a member is missing from it.
- * @throws HekafsError HEKAFS_NO_SPACE
+ * @throws HekafsError HEKAFS_NO_SPACE as `revoke`
  */
 export const revokeDetached = async (context: TrustContext, peers: readonly Member[]): Promise<void> => {
 	const {node, keys} = context;
@@ -125,6 +143,6 @@ export const revokeDetached = async (context: TrustContext, peers: readonly Memb
 	const {set} = node.state!;
 	const pools = await poolsOfServers(context, set);
 	const detached = candidates().filter(uuid => missing.includes(uuid) && isDetached(uuid, set, pools));
-	for (const uuid of detached) keys.commit(withoutKeysOf(keys, uuid, 'detached'));
+	for (const uuid of detached) revoke(keys, uuid, 'detached');
 	if (detached.length > 0) await distribute(context);
 };

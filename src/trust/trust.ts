@@ -9,9 +9,9 @@ import {
 	type MemberRow,
 } from '../http/control.ts';
 import {type JoinReply, type JoinRequest, type TrustRequests} from '../http/peer-requests.ts';
-import {answerSync, type SyncReply} from '../keys/keyring-sync.ts';
+import {answerSync, type SyncReply, type SyncRequest} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {EMPTY_KEYRING, type Fingerprint, type KeyRecord} from '../membership/keyring.ts';
+import {EMPTY_KEYRING, type Fingerprint} from '../membership/keyring.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {admit, createToken} from './admit.ts';
@@ -49,6 +49,8 @@ export class Trust implements MemberOperations, TrustRequests {
 				node.ports.log(
 					`keyring: ${operation} ${name} (${member}), key ${fingerprint}, by ${nameOf(this.#o, by)}`,
 				);
+			for (const {operation, name} of auditLines(before, after))
+				node.ports.log(`keyring: "${operation} ${name}" no longer applies; check \`hfs_config members\``);
 			this.#disconnect();
 		});
 		this.#inBackground('recover the keyring', async () => {
@@ -65,6 +67,7 @@ export class Trust implements MemberOperations, TrustRequests {
 
 	/** To be called after each round of discovery. @param peers Null while glusterd does not answer. */
 	discovered(peers: readonly Member[] | null): void {
+		this.#o.keys.flush();
 		this.#disconnect();
 		if (peers !== null)
 			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#o, peers));
@@ -116,8 +119,8 @@ export class Trust implements MemberOperations, TrustRequests {
 		return [...uuids].map(rowOf).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
 	}
 
-	keyring(records: readonly KeyRecord[], client: Fingerprint): SyncReply {
-		return answerSync(this.#o.keys, client, records, this.#o.node.state !== undefined);
+	keyring(request: SyncRequest, client: Fingerprint): SyncReply {
+		return answerSync(this.#o.keys, client, request, this.#o.node.state !== undefined);
 	}
 
 	async admit(request: JoinRequest, certificate: string): Promise<JoinReply> {

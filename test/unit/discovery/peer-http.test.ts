@@ -240,3 +240,8 @@ test('a removed node gets no report, but learns of its removal', async t => {
 	t.is((await ask(node.port, {credentials: b})).kind, 'untrusted');
 	t.is(b.keyring.find(b.key.fingerprint)?.revocation?.cause, 'removed');
 });
+
+test('a server with an unlisted key may send only a short keyring', async t => {
+	const port = await listenAsNodeA(t, (_request, response) => response.end(' '.repeat(300_000)));
+	t.regex(problem(await ask(port, {credentials: credentialsOf(await newKey())})), /more than 262144 bytes/);
+});

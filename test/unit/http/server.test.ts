@@ -253,7 +253,10 @@ test('refuses a client whose key is unlisted or revoked', async t => {
 				path,
 			);
 	t.deepEqual(node.calls, []);
-	t.deepEqual(await send(node, PEER_PATHS.keyring, {records: []}, stranger), {records: [], has: 'keyring'});
+	t.deepEqual(await send(node, PEER_PATHS.keyring, {records: [], want: 'all'}, stranger), {
+		records: [],
+		has: 'keyring',
+	});
 });
 
 test('refuses a TLS client without a certificate', async t => {
@@ -274,7 +277,7 @@ test('refuses a TLS client without a certificate', async t => {
 test('only a member may send a large keyring', async t => {
 	const {b} = await memberCredentials();
 	await using node = await startNode();
-	const body = {records: Array.from({length: 200}, () => b.keyring.records[0])};
+	const body = {want: 'all', records: Array.from({length: 600}, () => b.keyring.records[0])};
 	t.like(await send(node, PEER_PATHS.keyring, body), {has: 'keyring'});
 	await t.throwsAsync(send(node, PEER_PATHS.keyring, body, credentialsOf(await newKey(), b.keyring)));
 });

@@ -70,7 +70,7 @@ test('lists for GlusterFS the valid certificates, in total and for each node', a
 	t.is(readCredentials(state)?.keyring.digest, store.keyring.digest);
 });
 
-test('applies a received revocation although it cannot be persisted, but none of its own', async t => {
+test('applies a merged revocation although it cannot be persisted, and persists it later', async t => {
 	const {state, store, logged} = await setUp(t);
 	store.commit(keyringOf([SELF, store.key], [PEER, peerKey]));
 	const revoked = store.keyring.revoke(peerKey.fingerprint, 'removed', store.key, NOW);
@@ -80,4 +80,7 @@ test('applies a received revocation although it cannot be persisted, but none of
 	store.merge(revoked.records);
 	t.is(readFileSync(store.files.members, 'latin1'), pemOf(store.key));
 	t.regex(logged.join(), /could not store the keyring/);
+	rmSync(join(state, 'keyring.json.new'), {recursive: true});
+	store.flush();
+	t.is(readCredentials(state)?.keyring.digest, revoked.digest);
 });

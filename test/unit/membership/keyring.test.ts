@@ -84,6 +84,17 @@ test('a removal voids what the removed node told a stale replica, and all that f
 	t.is(stale.merge(removed.records).digest, removed.digest);
 });
 
+test('a signer that is mistaken about the owner of a key revokes nothing', t => {
+	const mistaken = withKey(new Keyring(base.records.slice(0, 1)), N4, k2, k1);
+	t.is(base.merge(mistaken.revoke(k2.fingerprint, 'detached', k1, NOW).records.slice(-1)), base);
+});
+
+test('reports only the first invalid entry of a list', t => {
+	const revocation = base.revoke(k3.fingerprint, 'removed', k1, NOW).records.at(-1)!;
+	for (const records of [[{}, {}, {}], [{...revocation, upholds: [0, 0, 0]}], 'none'])
+		t.is(keyRecordsSchema.safeParse(records).error?.issues.length, 1);
+});
+
 test('a stale replica catches up although every key that it knew was replaced', t => {
 	const later = withKey(withKey(base, N4, k4, k1), N4, k5, k4);
 	const replaced = [k1, k3, k4].reduce(

@@ -117,6 +117,7 @@ test('a node that has not joined is shown both commands, whatever the cause', t 
 	const revocation = {
 		kind: 'revoke',
 		key: '',
+		node: uuidOf(1),
 		cause: 'detached',
 		upholds: [],
 		at: '2026-01-02T03:04:05.000Z',

@@ -10,7 +10,7 @@ const detached = (servers: readonly number[], lists: Readonly<Record<number, boo
 	return isDetached(uuidOf(9), setOf(1, servers), new Map(pools));
 };
 
-test('a node is detached when a quorum of the servers no longer lists it', t => {
+test('a node is detached when most servers no longer list it', t => {
 	t.true(detached([1], {1: false}));
 	t.true(detached([1, 2, 3], {1: false, 2: false}));
 	t.true(detached([1, 2, 3], {1: true, 2: false, 3: false}));
@@ -20,4 +20,5 @@ test('one server whose glusterd has lost its peers revokes nobody', t => {
 	t.false(detached([1, 2, 3], {1: false}));
 	t.false(detached([1, 2, 3], {1: false, 2: true, 3: true}));
 	t.false(detached([1, 2], {1: false, 2: true}));
+	t.false(detached([1, 2], {1: false}));
 });
