@@ -7,6 +7,13 @@ import {type SelfSeen} from './observations.ts';
 export const hfs = ({run, runIsDefault}: SelfSeen, command: string): string =>
 	runIsDefault ? `hfs_config ${command}` : `hfs_config --run ${quote(run)} ${command}`;
 
+/**
+ * Issues a token, and prints the `hfs_config join` command for the other node.
+ * @param self Omitted for a command that runs on another node.
+ */
+export const printJoin = (self?: SelfSeen): string =>
+	`token=$(${self === undefined ? 'hfs_config token' : hfs(self, 'token')}) && echo "hfs_config join $token"`;
+
 /** The command that starts hekafsd on this node; null for an instance with directories of its own: it needs all the flags that it had. */
 export const startHere = ({units, runIsDefault}: SelfSeen): string | null => {
 	if (!runIsDefault) return null;

@@ -2,6 +2,8 @@
 import {examineAgreement} from './examine-agreement.ts';
 import {examineMachine, joined} from './examine-machine.ts';
 import {examineMembers} from './examine-members.ts';
+import {examineOwnPorts} from './examine-ports.ts';
+import {examineKeys} from './examine-trust.ts';
 import {
 	type CheckName,
 	CHECKS,
@@ -14,6 +16,10 @@ import {type Observations} from './observations.ts';
 
 /** A node that can't be reached, for whatever reason; its brick counts as down for the same reason. */
 const NODE_LOST: readonly FindingCode[] = [
+	'address-wrong',
+	'hekafsd-silent',
+	'peer-untrusted',
+	'port-in-use',
 	'node-isolated',
 	'node-replaced',
 	'node-silent',
@@ -33,6 +39,7 @@ const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member'],
 	'no-quorum': [...NODE_LOST, 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
+	'not-joined': ['not-a-member'],
 	'heals-pending': [...NODE_LOST, 'server-down', 'name-unresolved', 'disk-full', 'inodes-full'],
 	'mount-failed': [
 		...NODE_LOST,
@@ -48,8 +55,10 @@ const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'copy-not-kept': ['disk-full', 'inodes-full'],
 	'brick-down': ['disk-full', 'inodes-full', 'glusterfs-shadowed', 'program-missing'],
 	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
-	'no-members': ['glusterd-down'],
+	'no-members': ['glusterd-down', 'not-joined', 'not-a-member'],
 	'no-filesystem': [
+		'not-joined',
+		'address-wrong',
 		'not-a-member',
 		'glusterd-down',
 		'node-silent',
@@ -67,9 +76,11 @@ const nodeOf = (subject: string): string => subject.split(':', 1)[0]!;
  * node are no findings of their own.
  */
 const causesOf = (findings: readonly Finding[]): readonly Finding[] => {
-	const codes = new Set(findings.map(({code}) => code));
+	// A peer that has merely not joined is the cause of nothing.
+	const causes = findings.filter(({code, severity}) => code !== 'peer-untrusted' || severity === 'problem');
+	const codes = new Set(causes.map(({code}) => code));
 	const lost = new Set(
-		findings.filter(({code}) => NODE_LOST.includes(code)).map(({subject}) => nodeOf(subject)),
+		causes.filter(({code}) => NODE_LOST.includes(code)).map(({subject}) => nodeOf(subject)),
 	);
 	return findings.filter(({code, subject}) => {
 		if (code === 'server-down' && (lost.has(subject) || codes.has('name-unresolved'))) return false;
@@ -109,10 +120,16 @@ const merged = (findings: readonly Finding[]): readonly Finding[] =>
 	});
 
 /** The checks for a local directory. */
-const LOCAL: ReadonlySet<CheckName> = new Set(['settings', 'fuse', 'disk', 'hekafsd', 'agreement']);
+const LOCAL: ReadonlySet<CheckName> = new Set(['settings', 'keys', 'fuse', 'disk', 'hekafsd', 'agreement']);
 
 export const diagnose = (seen: Observations): Diagnosis => {
-	const all = joined([examineMachine(seen), examineMembers(seen), examineAgreement(seen)]);
+	const all = joined([
+		examineMachine(seen),
+		examineKeys(seen),
+		examineOwnPorts(seen),
+		examineMembers(seen),
+		examineAgreement(seen),
+	]);
 	const findings = merged(causesOf(all.findings)).toSorted(
 		(a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code),
 	);
@@ -120,7 +137,10 @@ export const diagnose = (seen: Observations): Diagnosis => {
 	const made = (Object.keys(CHECKS) as CheckName[]).filter(
 		check => seen.self.backend === 'gluster' || LOCAL.has(check),
 	);
-	const passed = made.filter(check => ![...all.findings, ...unchecked].some(one => one.check === check));
+	const passed = made.filter(
+		check =>
+			!all.skipped?.includes(check) && ![...all.findings, ...unchecked].some(one => one.check === check),
+	);
 	const result =
 		findings.length === 0
 			? unchecked.length === 0

@@ -52,6 +52,9 @@ const BRICK_LOST = /its brick is lost/;
 /** The brick waits for space on the disk of this directory. */
 const BRICK_FULL = /the disk of (\/.*) is full$/;
 
+/** The port that the text of `port-in-use` or `brick-down` names. */
+const PORT_IN_USE = /\bport (\d+) is in use by /i;
+
 const uuidIn = (text: string): string => SERVER.exec(text)?.[2] ?? '';
 
 /** Reasons about the node that reports them. All others are about the filesystem, whichever node reports them. */
@@ -75,6 +78,7 @@ interface ReportedReason {
 
 const subjectOf = ({reason: {code, text}, report}: ReportedReason): string => {
 	if (OF_THE_NODE.has(code)) return report.node.uuid;
+	if (code === 'port-in-use') return `${report.node.uuid}:${PORT_IN_USE.exec(text)?.[1] ?? ''}`;
 	if (code.startsWith('marker-')) return MARKER.exec(text)?.[1] ?? '';
 	if (code === 'server-down') return uuidIn(text);
 	// Nodes of both filesystems report this.
@@ -159,9 +163,12 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 			);
 		case 'two-filesystems':
 			return changingOver(reported, reason.remedy);
+		case 'port-in-use':
+			return on === null
+				? remedy(null, reason.remedy)
+				: remedy('hfs_config doctor', 'Shows the command that stops the process.');
 		case 'not-joined':
 		case 'peer-untrusted':
-		case 'port-in-use':
 		case 'copy-not-kept':
 		case 'filesystem-differs':
 			return remedy(null, reason.remedy);
@@ -170,14 +177,24 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 
 const findingOf = (told: ReportedReason, self: SelfSeen, reported: readonly Reported[]): Finding => {
 	const {reason, on} = told;
-	const where = on !== null && OF_THE_NODE.has(reason.code) ? `on ${on}: ` : '';
+	const where =
+		on !== null && (OF_THE_NODE.has(reason.code) || reason.code === 'port-in-use') ? `on ${on}: ` : '';
 	return finding(reason.code, subjectOf(told), `${where}${reason.text}`, remedyOf(told, self, reported));
 };
 
 const toldBy = (report: StatusReport, on: string | null): readonly ReportedReason[] =>
-	report.reasons.flatMap(reason =>
-		isListed(reason.code) ? [{reason: {...reason, code: reason.code}, report, on}] : [],
-	);
+	report.reasons.flatMap(reason => {
+		const code = reason.code === 'brick-down' && PORT_IN_USE.test(reason.text) ? 'port-in-use' : reason.code;
+		// examine-trust.ts finds these two, also while hekafsd is down.
+		if (code === 'not-joined' || code === 'peer-untrusted') return [];
+		return isListed(code) ? [{reason: {...reason, code}, report, on}] : [];
+	});
+
+/** Whether examine-ports.ts makes the same finding, with the current process. */
+const isSeenDirectly = ({code, subject}: Finding, {self, occupiedPorts}: Observations): boolean =>
+	code === 'port-in-use' &&
+	occupiedPorts.kind === 'seen' &&
+	occupiedPorts.value.some(({port}) => subject === `${self.uuid}:${port}`);
 
 /** Compares the sets that nodes have verified; a node that is behind follows within seconds. */
 const sets = (
@@ -216,7 +233,10 @@ export const examineAgreement = (seen: Observations): Examined => {
 		...others,
 	];
 	const told = reported.flatMap(([on, its]) => toldBy(its, on)).map(one => findingOf(one, self, reported));
-	const all = [...told, ...(report.kind === 'seen' ? sets(report.value, others) : [])];
+	const all = [
+		...told.filter(one => !isSeenDirectly(one, seen)),
+		...(report.kind === 'seen' ? sets(report.value, others) : []),
+	];
 	const passing = report.kind === 'seen' ? report.value.reasons.filter(({code}) => passes(code)) : [];
 	return joined([
 		found(

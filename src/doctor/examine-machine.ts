@@ -83,6 +83,7 @@ export const unseen = (check: CheckName, text: string): Examined => ({
 export const joined = (parts: readonly Examined[]): Examined => ({
 	findings: parts.flatMap(part => part.findings),
 	unchecked: parts.flatMap((part): readonly Unchecked[] => part.unchecked),
+	skipped: parts.flatMap(part => part.skipped ?? []),
 });
 /** Judges a fact if it was seen. */
 export const judged = <T>(check: CheckName, fact: Seen<T>, judge: (value: T) => Examined): Examined =>

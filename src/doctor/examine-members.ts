@@ -6,13 +6,28 @@ import {hostPort} from '../membership/address.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PortSeen, type ReachAnswer} from '../membership/reach.ts';
 import {hasQuorum} from '../membership/server-set.ts';
-import {installGlusterfs, openPort, START_GLUSTERD_THERE, START_HEKAFSD_THERE} from './commands.ts';
+import {
+	hfs,
+	installGlusterfs,
+	openPort,
+	printJoin,
+	START_GLUSTERD_THERE,
+	START_HEKAFSD_THERE,
+} from './commands.ts';
+import {findWrongAddresses, wrongAddressFinding} from './examine-addresses.ts';
 import {found, isTestedGlusterfs, joined, judged, ownAddress, unseen} from './examine-machine.ts';
+import {
+	chooseIssuer,
+	nodeName,
+	ownJoinFinding,
+	ownSet,
+	runsOldVersion,
+	untrustedPeerFinding,
+} from './examine-trust.ts';
 import {type Examined, finding, type Finding, here, quote, type Remedy, there} from './finding.ts';
 import {type MemberSeen, type Observations} from './observations.ts';
 
 const NO_FIREWALL = 'no firewall that is known here has rules; look at filters on the way between the nodes';
-const nodeName = ({name, uuid}: Pick<MemberSeen, 'name' | 'uuid'>): string => `${name} (${uuid})`;
 /** The subject of a finding about a port: the node that listens, and the port. */
 const portSubject = (node: NodeUuid | string, port: number): string => `${node}:${port}`;
 
@@ -90,31 +105,56 @@ const isSilent = ({http, brick, glusterd}: MemberSeen): boolean =>
  * A new machine has the name or the address of a member. When it is probed, glusterd answers "already in peer list" and goes on waiting for
  * the old machine.
  */
-const replaced = ({uuid, name, brick, replacedBy}: MemberSeen, mayRetire: boolean): Finding => {
-	const retire = brick === null ? '' : `hfs_config retire ${uuid} && `;
+const replaced = (member: MemberSeen, {self}: Observations, mayRetire: boolean): Finding => {
+	const {uuid, name, brick, claim, listed} = member;
+	// The removal comes first: a revocation after the detach would invalidate the token.
+	const steps = [
+		...(brick === null && listed === 'never' ? [] : [hfs(self, `remove ${uuid}`)]),
+		`gluster --mode=script peer detach ${quote(name)} force`,
+		`gluster peer probe ${quote(name)}`,
+		printJoin(self),
+	];
 	return finding(
 		'node-replaced',
 		uuid,
-		`${name} is another machine now, node ${replacedBy}: the cluster still expects ${uuid} at that address`,
+		`${name} is another machine now, node ${claim?.uuid}: the cluster still expects ${uuid} at that address`,
 		mayRetire
 			? here(
-					`${retire}gluster --mode=script peer detach ${quote(name)} force && gluster peer probe ${quote(name)}`,
-					`Only if the old machine will never come back: gives it up and makes the new one a member.${brick === null ? '' : ' Then `hfs_config serve` there makes that a config server.'}`,
+					steps.join(' && '),
+					`Only if ${name} resolves to the right address and the old machine is permanently lost: removes the old one, and prints the command that joins the new one; run that on ${name}.${brick === null ? '' : ' Then `hfs_config serve` there makes it a config server.'}`,
 				)
-			: here(null, 'Start the other config servers first: without a quorum none can be given up.'),
+			: here(null, 'Make the other config servers reachable first: without a quorum no node can be removed.'),
 	);
 };
 
+/** The port of the member's hekafsd accepts connections, but no hekafsd answers. */
+const notHekafsd = (member: MemberSeen): Finding => {
+	const {name, uuid, http, has} = member;
+	const where = `port ${http.port}/tcp of ${nodeName(member)}`;
+	const remedy = there(name, 'hfs_config doctor', 'Names the process, and shows the command that stops it.');
+	return has === 'no-tls'
+		? finding('port-in-use', portSubject(uuid, http.port), `${where} is in use by another program`, remedy)
+		: finding(
+				'hekafsd-silent',
+				uuid,
+				`${where} accepts connections but does not answer: hekafsd hangs, or another process holds the port`,
+				remedy,
+			);
+};
+
+const isNotHekafsd = (member: MemberSeen): boolean =>
+	member.has === 'no-answer' || (member.has === 'no-tls' && !runsOldVersion(member));
+
 /** Judges the way from this node to the member. Other checks find names without an address and routes that lead nowhere. */
 const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Examined => {
-	const {http, brick, glusterd, name, uuid, report} = member;
+	const {http, brick, glusterd, name, uuid} = member;
 	const all = [http, brick, glusterd].filter(port => port !== null);
 	if (all.every(({result}) => result === 'unresolved' || result === 'failed'))
 		return unseen('ports', `${nodeName(member)}: ${http.problem}`);
 	// A node that is no config server, or was retired, only has to leave the cluster.
 	const leaving =
 		brick === null
-			? `\`gluster --mode=script peer detach ${name} force\`. Should it come back after that, run \`gluster peer probe ${name}\` here: until then it is shut out`
+			? `\`gluster --mode=script peer detach ${name} force\`. That revokes its key; to come back, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
 			: `\`hfs_config retire ${uuid}\``;
 	if (isSilent(member))
 		return found(
@@ -130,7 +170,8 @@ const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Ex
 		);
 	const findings = all.filter(({result}) => result === 'silent').map(port => blockedThere(member, port));
 	if (http.result === 'refused') findings.push(refusingHttp(member, seen));
-	else if (brick?.result === 'refused') findings.push(refusingBrick(member, brick));
+	else if (isNotHekafsd(member)) findings.push(notHekafsd(member));
+	else if (brick?.result === 'refused' && member.has === null) findings.push(refusingBrick(member, brick));
 	if (glusterd.result === 'refused')
 		findings.push(
 			finding(
@@ -140,11 +181,13 @@ const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Ex
 				there(name, START_GLUSTERD_THERE, 'Starts it.'),
 			),
 		);
-	const parts = [found(...findings)];
-	if (http.result === 'open' && report.kind === 'unseen')
-		parts.push(unseen('agreement', `${nodeName(member)}: ${report.problem}`));
-	return joined(parts);
+	return found(...findings);
 };
+
+const missingReport = ({http, report, ...member}: MemberSeen): Examined =>
+	http.result === 'open' && report.kind === 'unseen'
+		? unseen('agreement', `${nodeName(member)}: ${report.problem}`)
+		: found();
 
 /** Ports of this node that refuse the member. If nothing listens there, that is a finding about this node, not about the way. */
 const rejected = (
@@ -217,41 +260,43 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
 };
 
 /** While glusterd does not run there, its hekafsd may know no members. */
-const isStranger = ({report, glusterd}: MemberSeen, self: string): boolean =>
-	report.kind === 'seen' &&
-	glusterd.result === 'open' &&
-	!report.value.members.some(({uuid}) => uuid === self);
+const isStranger = ({report, claim, glusterd}: MemberSeen, self: NodeUuid): boolean => {
+	const peers = report.kind === 'seen' ? report.value.members.map(({uuid}) => uuid) : claim?.peers;
+	return glusterd.result === 'open' && peers?.includes(self) === false;
+};
 
 /**
  * Judges whether the others take this node for a member. A node that was detached while it was off does not learn that from its own
  * glusterd.
  */
-const examineAdmission = ({self, members}: Observations): Examined =>
-	judged('glusterd', members, all => {
-		const {uuid, hostname} = self;
-		const strangers = uuid === null ? [] : all.filter(member => isStranger(member, uuid));
-		const [first] = strangers;
-		if (first === undefined) return found();
-		return found(
-			finding(
-				'not-a-member',
-				uuid ?? hostname,
-				`this node is no member of the cluster any more to ${strangers.map(nodeName).join(', ')}: it was detached (\`gluster peer detach\`), while it was off perhaps`,
-				there(
-					first.name,
-					`gluster peer probe ${quote(hostname)}`,
-					'Makes this node a member again; the config servers admit it within half a minute.',
-				),
+const examineAdmission = (
+	members: readonly MemberSeen[],
+	{self: {uuid, hostname}}: Observations,
+): Examined => {
+	const strangers = uuid === null ? [] : members.filter(member => isStranger(member, uuid));
+	const issuer = chooseIssuer(strangers);
+	if (issuer === undefined) return found();
+	return found(
+		finding(
+			'not-a-member',
+			uuid ?? hostname,
+			`this node is not a peer of glusterd on ${strangers.map(nodeName).join(', ')}: it was detached (\`gluster peer detach\`), perhaps while it was off`,
+			there(
+				issuer.name,
+				`gluster peer probe ${quote(hostname)} && ${printJoin()}`,
+				'Makes this node a peer again, and prints the command that joins it; run that command here.',
 			),
-		);
-	});
+		),
+	);
+};
 
 /** The kernel's caches rely on clocks that agree within this (docs/adr/0017-what-the-kernel-keeps.md). */
 const CLOCK_LIMIT_MS = 10_000;
 
 /** Whether this node is on the side with the quorum: only there can a server be retired or called dead. */
-const isWithQuorum = (members: readonly MemberSeen[], {report, state, self}: Observations): boolean => {
-	const set = report.kind === 'seen' ? report.value.set : state.kind === 'seen' ? state.value?.set : null;
+const isWithQuorum = (members: readonly MemberSeen[], seen: Observations): boolean => {
+	const {self} = seen;
+	const set = ownSet(seen);
 	const gives = ({http, brick, glusterd}: MemberSeen): boolean =>
 		[http, brick, glusterd].some(port => port?.result === 'open' || port?.result === 'refused');
 	const up = new Set(members.filter(gives).map(({uuid}) => uuid));
@@ -392,21 +437,65 @@ const versions = (members: readonly MemberSeen[], seen: Observations): Examined 
 	return found(...findings);
 };
 
+/** The checks that need an authenticated answer from a member. */
+const compareWith = (members: readonly MemberSeen[], seen: Observations): Examined =>
+	joined([
+		...members.flatMap(member => [missingReport(member), inward(member, seen)]),
+		clocks(members, seen),
+		versions(members, seen),
+	]);
+
+const NEEDS_MEMBERSHIP: Examined = {
+	...unseen(
+		'ports',
+		'other nodes answer only members, so their clocks, versions and reports are not checked either',
+	),
+	skipped: ['clocks', 'versions', 'agreement'],
+};
+
+/** Each peer gets the first diagnosis that applies: wrong address, replaced machine, untrusted key, then the checks of its ports. */
+const examinePeers = (members: readonly MemberSeen[], seen: Observations): Examined => {
+	const wrong = findWrongAddresses(seen, members);
+	const addressed = members.filter(({uuid}) => !wrong.some(({on, node}) => on === null && node === uuid));
+	// Any user can answer on a free port, so the certificate of the member's brick outweighs a claim.
+	const isReplaced = ({uuid, claim}: MemberSeen): boolean =>
+		claim !== null && claim.uuid !== uuid && !seen.addresses.some(({holders}) => holders.includes(uuid));
+	const present = addressed.filter(member => !isReplaced(member));
+	const notJoined = ownJoinFinding(seen, present);
+	const hasKey = seen.keys.kind === 'seen' && ['member', 'no-keyring'].includes(seen.keys.value.kind);
+	const isTrusted = hasKey && notJoined === undefined;
+	const isInCluster = isTrusted && ownSet(seen) !== null;
+	const rejectsKeys = (member: MemberSeen): boolean => member.has !== null && !isNotHekafsd(member);
+	// The state of a peer that is neither a member nor a server does not matter to the cluster.
+	const isOutsider = ({listed, brick}: MemberSeen): boolean => listed !== 'valid' && brick === null;
+	const untrusted = present.filter(
+		member => runsOldVersion(member) || (isInCluster && (rejectsKeys(member) || isOutsider(member))),
+	);
+	const others = present.filter(member => !untrusted.includes(member));
+	const comparable = others.filter(({has}) => has === null);
+	// While a name is wrong, a node that seems lost may be running.
+	const mayRetire = isTrusted && wrong.length === 0 && isWithQuorum(others, seen);
+	return joined([
+		found(
+			...wrong.map(address => wrongAddressFinding(address, seen, members)),
+			...addressed.filter(isReplaced).map(member => replaced(member, seen, mayRetire)),
+			...(notJoined === undefined ? [] : [notJoined]),
+			...untrusted.map(member => untrustedPeerFinding(member, seen)),
+		),
+		isolation(others, seen),
+		...others.map(member => outward(member, seen, mayRetire)),
+		examineAdmission(isInCluster ? others : present, seen),
+		isTrusted || members.length === 0 ? compareWith(comparable, seen) : NEEDS_MEMBERSHIP,
+		{...found(), skipped: comparable.length === 0 && members.length > 0 ? ['clocks', 'versions'] : []},
+	]);
+};
+
 export const examineMembers = (seen: Observations): Examined => {
 	if (seen.self.backend === 'local') return found();
-	return judged('ports', seen.members, members => {
-		// A name that leads to another member is a fault of the names, not a sign of a new machine.
-		const known = new Set([seen.self.uuid, ...members.map(({uuid}) => uuid)]);
-		const isReplaced = ({replacedBy}: MemberSeen): boolean => replacedBy !== null && !known.has(replacedBy);
-		const present = members.filter(member => !isReplaced(member));
-		const mayRetire = isWithQuorum(present, seen);
-		return joined([
-			found(...members.filter(isReplaced).map(member => replaced(member, mayRetire))),
-			isolation(present, seen),
-			...present.flatMap(member => [outward(member, seen, mayRetire), inward(member, seen)]),
-			examineAdmission(seen),
-			clocks(present, seen),
-			versions(present, seen),
-		]);
-	});
+	if (seen.members.kind === 'seen') return examinePeers(seen.members.value, seen);
+	const notJoined = ownJoinFinding(seen, []);
+	return joined([
+		unseen('ports', seen.members.problem),
+		notJoined === undefined ? found() : found(notJoined),
+	]);
 };

@@ -4,6 +4,7 @@ import {type ReasonCode} from '../membership/reason.ts';
 /** The checks, in an order in which causes come before their consequences. */
 export const CHECKS = {
 	settings: 'settings of hekafsd',
+	keys: 'key and keyring',
 	fuse: '/dev/fuse',
 	disk: 'space and inodes',
 	programs: 'programs and versions of GlusterFS',
@@ -39,6 +40,22 @@ const WRITES_STOP = 'while it is so, writes are refused on every node that sees 
 export const CATALOGUE = {
 	'config-invalid': entry('settings', 'problem', 'hekafsd does not start with it'),
 	'state-invalid': entry('settings', 'problem', 'hekafsd does not start before it knows what this node was'),
+	'key-exposed': entry(
+		'keys',
+		'problem',
+		'the key gives access to all files of the cluster, and hekafsd refuses to start with it',
+	),
+	'key-invalid': entry(
+		'keys',
+		'problem',
+		'hekafsd does not start, and GlusterFS cannot make new connections',
+	),
+	'keyring-invalid': entry('keys', 'problem', 'hekafsd does not start without knowing which keys to trust'),
+	'openssl-missing': entry(
+		'keys',
+		'problem',
+		'hekafsd needs it to create a key, at its first start and later',
+	),
 	'fuse-missing': entry('fuse', 'problem', 'neither hekafsd nor GlusterFS can mount anything without it'),
 	'fuse-time-limit': entry('fuse', 'warning', 'operations fail that would only have taken long'),
 	'disk-full': entry('disk', 'problem', 'a brick or a state file that finds no space stops this server'),
@@ -62,7 +79,7 @@ export const CATALOGUE = {
 	'not-a-member': entry(
 		'glusterd',
 		'problem',
-		'the config servers shut it out: it can neither mount the filesystem nor serve it',
+		'the config servers revoke the key of a detached node, which then cannot mount the filesystem',
 	),
 	'hekafsd-down': entry(
 		'hekafsd',
@@ -71,6 +88,11 @@ export const CATALOGUE = {
 	),
 	'hekafsd-silent': entry('hekafsd', 'problem', 'nobody keeps the mount and the brick of this node right'),
 	'name-unresolved': entry('names', 'problem', 'nodes reach each other by these names'),
+	'address-wrong': entry(
+		'names',
+		'problem',
+		'a node that answers with the wrong certificate is rejected, so the expected node counts as down',
+	),
 	'route-blocked': entry('routes', 'problem', 'nothing that is sent to that node leaves this machine'),
 	'node-isolated': entry(
 		'routes',
@@ -123,7 +145,11 @@ export const CATALOGUE = {
 		'problem',
 		'a node without a listed key can neither mount the filesystem nor serve it',
 	),
-	'peer-untrusted': entry('agreement', 'warning', 'that peer gets no data, and its brick counts as down'),
+	'peer-untrusted': entry(
+		'agreement',
+		'warning',
+		'that peer gets no data; if it is a config server, its brick counts as down',
+	),
 	'two-filesystems': entry('agreement', 'problem', WRITES_STOP),
 	'filesystem-differs': entry('agreement', 'problem', WRITES_STOP),
 	'marker-missing': entry('agreement', 'problem', WRITES_STOP),
@@ -185,6 +211,8 @@ export interface Unchecked {
 export interface Examined {
 	readonly findings: readonly Finding[];
 	readonly unchecked: readonly Unchecked[];
+	/** Checks that do not count as passed, for a reason that a finding or `unchecked` already gives. */
+	readonly skipped?: readonly CheckName[];
 }
 
 export const finding = (code: FindingCode, subject: string, text: string, remedy: Remedy): Finding => {

@@ -1,6 +1,9 @@
 /** The doctor's observations of this node and of the others: facts without judgement. */
 import {type NodeUuid} from '../membership/ids.ts';
+import {type MemberKey} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
+import {type ClusterClaim} from '../membership/peer-answer.ts';
+import {type PeerClaim} from '../membership/peer-claim.ts';
 import {type Firewall, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
 import {type StatusReport} from '../membership/report.ts';
 
@@ -81,12 +84,48 @@ interface ClockSeen {
 	readonly uncertaintyMs: number;
 }
 
+/** A file that prevents hekafsd from starting. */
+export interface KeyFault {
+	readonly kind: 'key-exposed' | 'key-invalid' | 'keyring-invalid';
+	readonly file: string;
+	readonly problem: string;
+}
+
+/** This node's key and keyring. `none`: hekafsd has not generated a key yet. */
+export type KeysSeen =
+	| {readonly kind: 'none' | 'no-keyring' | 'member'}
+	| {readonly kind: 'not-listed'; readonly revocation: MemberKey['revocation']}
+	| KeyFault;
+
+/** One IP address to which a node's name resolves here. */
+export interface AddressSeen {
+	readonly node: NodeUuid;
+	readonly name: string;
+	readonly ip: string;
+	/** The members whose certificates hekafsd or a brick presented at `ip`. */
+	readonly holders: readonly NodeUuid[];
+}
+
+/** A port of this node's hekafsd or brick on which another process listens. */
+export interface OccupiedPort {
+	readonly port: number;
+	readonly pid: number | undefined;
+	readonly description: string;
+}
+
 export interface MemberSeen {
 	readonly uuid: NodeUuid;
 	/** Its first address. */
 	readonly name: string;
-	/** The node whose hekafsd answers at this member's address, if it is another one. */
-	readonly replacedBy: NodeUuid | null;
+	/** Whether this node's keyring has a key for it. */
+	readonly listed: 'valid' | 'revoked' | 'never';
+	/**
+	 * Set if its port is open but gives no report. A `ClusterClaim`: the keys are not mutually listed. `no-tls`: the answer is in clear text.
+	 * `no-answer`: the request failed or timed out.
+	 */
+	readonly has: ClusterClaim | 'no-tls' | 'no-answer' | null;
+	/** Null if it gave an authenticated report, or no public one. */
+	readonly claim: PeerClaim | null;
 	readonly http: PortSeen;
 	/** Null when it is no config server. */
 	readonly brick: PortSeen | null;
@@ -110,6 +149,8 @@ export interface SelfSeen {
 	readonly units: readonly string[];
 	/** An address by which others may reach this machine. */
 	readonly address: string;
+	/** The IP addresses of all its interfaces, except loopback. */
+	readonly addresses: readonly string[];
 	readonly firewall: Firewall;
 }
 
@@ -124,15 +165,19 @@ export interface Observations {
 	/** The report of this node's hekafsd, once it no longer changes. */
 	readonly report: Seen<StatusReport>;
 	readonly state: Seen<NodeState | null>;
+	readonly keys: Seen<KeysSeen>;
+	readonly hasOpenssl: Seen<boolean>;
 	readonly glusterd: Seen<ServiceSeen>;
 	readonly programs: Seen<readonly ProgramSeen[]>;
 	readonly disks: readonly Seen<DiskSeen>[];
 	readonly xattr: Seen<XattrSeen>;
 	readonly leftovers: Seen<readonly LeftoverSeen[]>;
 	readonly names: readonly NameSeen[];
+	readonly addresses: readonly AddressSeen[];
 	readonly routes: Seen<readonly RouteSeen[]>;
 	/** TCP ports of this machine at which programs listen for other machines. */
 	readonly listening: Seen<readonly number[]>;
+	readonly occupiedPorts: Seen<readonly OccupiedPort[]>;
 	/** Null when no route leads to any member. */
 	readonly wayOut: Seen<WayOut | null>;
 	readonly members: Seen<readonly MemberSeen[]>;

@@ -6,7 +6,7 @@ import {fileURLToPath} from 'node:url';
 import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
-import {SBIN} from '../programs/command.ts';
+import {DEFAULT_PATH, SBIN} from '../programs/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {ask} from './attempt.ts';
 import {
@@ -41,11 +41,21 @@ const isExecutable = async (path: string): Promise<boolean> =>
 	);
 
 /** @param path the PATH of hekafsd, which looks in the sbin directories, too */
-export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]> => {
+const programDirectories = async (path: string): Promise<readonly string[]> => {
 	const named = [...path.split(':'), ...SBIN].filter(directory => directory.startsWith('/'));
 	// /sbin is /usr/sbin on most machines.
-	const real = await Promise.all(named.map(async name => realpath(name).catch(() => name)));
-	const directories = [...new Set(real)];
+	return [...new Set(await Promise.all(named.map(async name => realpath(name).catch(() => name))))];
+};
+
+/** @param path the PATH of hekafsd; empty if it has none, as when mount(8) starts it */
+export const hasOpenssl = async (path: string): Promise<boolean> => {
+	const directories = await programDirectories(path || DEFAULT_PATH);
+	return (await Promise.all(directories.map(async one => isExecutable(join(one, 'openssl'))))).includes(true);
+};
+
+/** @param path the PATH of hekafsd */
+export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]> => {
+	const directories = await programDirectories(path);
 	return Promise.all(
 		PROGRAMS.map(async name => {
 			const files = await Promise.all(

@@ -3,13 +3,16 @@ import {join} from 'node:path';
 import {askPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
+import {exchange} from '../http-exchange.ts';
 import {PeerClient} from '../http/peer-client.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {isAddress} from '../membership/address.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
+import {type PeerAnswer} from '../membership/peer-answer.ts';
+import {parsePeerClaim, type PeerClaim} from '../membership/peer-claim.ts';
 import {parseReachAnswer, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
-import {type Member, type StatusReport} from '../membership/report.ts';
+import {MAX_REPORT_BYTES, type Member, type StatusReport} from '../membership/report.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {type MemberSeen, type Seen, type ServiceSeen} from './observations.ts';
 import {ask, problemOf} from './attempt.ts';
@@ -113,6 +116,34 @@ const askReach = async (
 	}
 };
 
+/** Requests a peer's public status report. @returns Null if the listener is not a hekafsd. Never rejects. */
+const fetchClaim = async (host: string, port: number): Promise<PeerClaim | null> => {
+	try {
+		const {body} = await exchange({
+			target: {host, port, path: '/v1/status'},
+			maxBytes: MAX_REPORT_BYTES,
+			signal: AbortSignal.timeout(ASK_TIMEOUT_MS),
+		});
+		return parsePeerClaim(body);
+	} catch {
+		return null;
+	}
+};
+
+const hasOf = (answer: PeerAnswer | undefined): MemberSeen['has'] => {
+	if (answer?.kind === 'untrusted') return answer.has ?? 'no-tls';
+	return answer?.kind === 'silent' ? 'no-answer' : null;
+};
+
+const listingOf = (uuid: NodeUuid, credentials: Credentials | undefined): MemberSeen['listed'] => {
+	const keys = credentials?.keyring.keys.filter(({node}) => node === uuid) ?? [];
+	if (keys.length === 0) return 'never';
+	return keys.some(({revocation}) => revocation === undefined) ? 'valid' : 'revoked';
+};
+
+const fetchFirstClaim = async (addresses: readonly string[], port: number): Promise<PeerClaim | null> =>
+	(await Promise.all(addresses.map(async host => fetchClaim(host, port)))).find(Boolean) ?? null;
+
 const seeMember = async (
 	{uuid, addresses}: Pick<Member, 'uuid' | 'addresses'>,
 	asking: MemberQuery,
@@ -143,7 +174,9 @@ const seeMember = async (
 	return {
 		uuid,
 		name: first,
-		replacedBy: (answer?.kind === 'invalid' && answer.other) || null,
+		listed: listingOf(uuid, credentials),
+		has: hasOf(answer),
+		claim: answer?.kind === 'untrusted' ? await fetchFirstClaim(addresses, port) : null,
 		http,
 		brick,
 		glusterd,

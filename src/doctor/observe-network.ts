@@ -14,8 +14,9 @@ import {
 	type ReachRequest,
 } from '../membership/reach.ts';
 import {type Member} from '../membership/report.ts';
+import {findListeners} from '../posix/tcp-sockets.ts';
 import {ask, problemOf} from './attempt.ts';
-import {type RouteSeen, type WayOut} from './observations.ts';
+import {type OccupiedPort, type RouteSeen, type WayOut} from './observations.ts';
 import {glusterfsVersion} from './observe-machine.ts';
 
 /** A machine in the same network answers within milliseconds; this is more than two repetitions of a lost packet. */
@@ -101,6 +102,19 @@ export const seeListening = async (): Promise<readonly number[]> => {
 	const {exitCode, stdout, stderr} = await ask('ss', ['-Hltn']);
 	if (exitCode !== 0) throw new Error(stderr.trim());
 	return listeningPorts(stdout);
+};
+
+/**
+ * Finds another process on one of this node's ports.
+ * @param own Matches the name of the process that should listen. Any user can choose that name, so it counts only for root.
+ * @returns One entry; none if the port is free or the expected process listens.
+ */
+export const findOccupant = (port: number, own: RegExp): readonly OccupiedPort[] => {
+	const listeners = findListeners(port);
+	// A socket of root without a process was most likely closed during the search.
+	if (listeners.some(({uid, pid, command}) => uid === 0 && (pid === undefined || own.test(command))))
+		return [];
+	return listeners.slice(0, 1).map(({pid, description}) => ({port, pid, description}));
 };
 
 const BLOCKING = /^(blackhole|prohibit|unreachable) \S+/;

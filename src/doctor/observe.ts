@@ -3,15 +3,17 @@ import {networkInterfaces, hostname} from 'node:os';
 import {join} from 'node:path';
 import {readRequestLimits} from '../fuse/request-limits.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
-import {type Credentials, readCredentials} from '../keys/key-store.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {MAX_STATE_BYTES, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {type Member} from '../membership/report.ts';
+import {type ServerSet} from '../membership/server-set.ts';
 import {type DaemonConfig} from '../settings/config.ts';
-import {type NameSeen, type Observations, type Seen} from './observations.ts';
+import {type NameSeen, type Observations} from './observations.ts';
 import {ask, attempt, readSmall} from './attempt.ts';
+import {ownSet} from './examine-trust.ts';
 import {type DaemonSeen, seeDaemon, seeSettings} from './observe-daemon.ts';
-import {seeDisk, seeFuse, seeLeftovers, seePrograms, seeXattr} from './observe-machine.ts';
+import {identifyHolders, loadKeys, probeAddresses, summarizeKeys} from './observe-keys.ts';
+import {hasOpenssl, seeDisk, seeFuse, seeLeftovers, seePrograms, seeXattr} from './observe-machine.ts';
 import {
 	everybody,
 	membersOnDisk,
@@ -20,18 +22,28 @@ import {
 	seeMembers,
 	type Membership,
 } from './observe-members.ts';
-import {blockingRoutes, resolveName, seeFirewall, seeListening, wayTo} from './observe-network.ts';
+import {
+	blockingRoutes,
+	findOccupant,
+	resolveName,
+	seeFirewall,
+	seeListening,
+	wayTo,
+} from './observe-network.ts';
 
 /** For a look that starts several programs. */
 const LOOK_MS = 20_000;
 /** For all members together. */
 const MEMBERS_MS = 40_000;
 
-/** An address by which others may reach this machine. */
-const ownAddress = (): string =>
+const ownInterfaces = () =>
 	Object.values(networkInterfaces())
 		.flatMap(list => list ?? [])
-		.find(({family, internal}) => family === 'IPv4' && !internal)?.address ?? '127.0.1.1';
+		.filter(({internal}) => !internal);
+
+/** An address by which others may reach this machine. */
+const ownAddress = (): string =>
+	ownInterfaces().find(({family}) => family === 'IPv4')?.address ?? '127.0.1.1';
 
 const seeState = async (directory: string): Promise<NodeState | null> => {
 	const file = join(directory, 'state.json');
@@ -93,16 +105,17 @@ const seeUnits = async (): Promise<readonly string[]> => {
 	return known.flat();
 };
 
-const credentialsIn = (state: string): Credentials | undefined => {
-	try {
-		return readCredentials(state);
-	} catch {
-		return undefined;
-	}
+/** Each node with all names in use for it. Mounts use the names in the server set, also for this node's own brick. */
+const namesInUse = (
+	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
+	set: ServerSet | null,
+): ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> => {
+	const all = [...(set?.servers ?? []).map(({uuid, address}) => ({uuid, addresses: [address]})), ...members];
+	return [...new Set(all.map(({uuid}) => uuid))].map(uuid => ({
+		uuid,
+		addresses: all.flatMap(one => (one.uuid === uuid ? one.addresses : [])),
+	}));
 };
-
-const setOf = ({report}: DaemonSeen, state: Seen<NodeState | null>) =>
-	report.kind === 'seen' ? report.value.set : state.kind === 'seen' ? (state.value?.set ?? null) : null;
 
 /** The members, from the first source that answers: glusterd, hekafsd, glusterd's files. */
 const knownMembers = async (
@@ -145,7 +158,10 @@ export const collect = async ({
 			seeUnits(),
 			attempt('ports that are listened at', LOOK_MS, seeListening),
 		]);
-	const set = setOf(daemon, state);
+	const keys = await attempt('the key and the keyring', LOOK_MS, async () => loadKeys(config.state));
+	const credentials =
+		keys.kind === 'seen' && keys.value.kind === 'loaded' ? keys.value.credentials : undefined;
+	const set = ownSet({report: daemon.report, state});
 	const others = await attempt('the members', LOOK_MS, async () => {
 		const all = everybody(await knownMembers(membership, daemon, config), set, uuid);
 		if (all.length === 0 && membership.members === undefined) throw membersUnknown();
@@ -153,7 +169,9 @@ export const collect = async ({
 	});
 	const list = others.kind === 'seen' ? others.value : [];
 	const ownBrick = state.kind === 'seen' ? state.value?.brick : undefined;
-	const [names, members, leftovers] = await Promise.all([
+	const ports = [config.peerPort, config.brickPort, ...(set?.servers ?? []).map(({port}) => port)];
+	const [probes, names, members, leftovers] = await Promise.all([
+		isGluster && credentials ? probeAddresses(namesInUse(list, set), ports, credentials) : [],
 		seeNames(list, config.address ?? hostname()),
 		others.kind === 'unseen'
 			? others
@@ -162,7 +180,7 @@ export const collect = async ({
 						self: uuid,
 						set,
 						peerPort: config.peerPort,
-						credentials: credentialsIn(config.state),
+						credentials,
 						ownPorts: [config.listen.port, ...(ownBrick == null ? [] : [ownBrick.port])].filter(
 							port => port > 0,
 						),
@@ -192,6 +210,7 @@ export const collect = async ({
 			brickPort: ownBrick?.port ?? config.brickPort,
 			units,
 			address: ownAddress(),
+			addresses: ownInterfaces().map(({address}) => address),
 			firewall,
 		},
 		settings: problems,
@@ -202,6 +221,10 @@ export const collect = async ({
 		hekafsd: daemon.hekafsd,
 		report: daemon.report,
 		state,
+		// After the requests to the members, which may have supplied newer keyring records.
+		keys: keys.kind === 'seen' ? {kind: 'seen', value: summarizeKeys(keys.value, uuid)} : keys,
+		addresses: credentials ? identifyHolders(probes, credentials, uuid) : [],
+		hasOpenssl: await attempt('openssl', LOOK_MS, async () => hasOpenssl(path)),
 		glusterd: membership.glusterd,
 		programs,
 		disks,
@@ -210,6 +233,12 @@ export const collect = async ({
 		names,
 		routes: await attempt('routes', LOOK_MS, async () => blockingRoutes(targets)),
 		listening,
+		occupiedPorts: await attempt('the processes on the ports', LOOK_MS, async () =>
+			Promise.resolve([
+				...findOccupant(config.listen.port, /^hekafsd/),
+				...(ownBrick == null ? [] : findOccupant(ownBrick.port, /^glusterfsd$/)),
+			]),
+		),
 		wayOut: await attempt('the way out', LOOK_MS, async () => {
 			if (targets.length === 0) throw new Error('no member has an address here');
 			return wayTo(targets.map(([, address]) => address));

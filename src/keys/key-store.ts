@@ -42,8 +42,8 @@ export interface KeyDirectories {
 	readonly run: string;
 }
 
-const keyFileIn = (state: string): string => path.join(state, 'node.pem');
-const keyringFileIn = (state: string): string => path.join(state, 'keyring.json');
+export const keyFileIn = (state: string): string => path.join(state, 'node.pem');
+export const keyringFileIn = (state: string): string => path.join(state, 'keyring.json');
 
 /** The lists are in the run directory, so that a revocation takes effect even if the state directory's disk is full. */
 export const tlsFilesIn = ({state, run}: KeyDirectories): TlsFiles => ({

@@ -1,6 +1,6 @@
 /** A node's private key and self-signed certificate: generation, and loading with a check of the file's permissions. */
 import {createPrivateKey, generateKeyPairSync, randomBytes, X509Certificate} from 'node:crypto';
-import {closeSync, fstatSync, openSync, readFileSync} from 'node:fs';
+import {closeSync, fstatSync, openSync, readFileSync, type Stats} from 'node:fs';
 import {mkdir, readFile, rm, writeFile} from 'node:fs/promises';
 import path from 'node:path';
 import {createSecureContext, type SecureContext} from 'node:tls';
@@ -92,6 +92,10 @@ export const generateNodeKey = async (scratch: string): Promise<NodeKey> => {
 	}
 };
 
+/** Whether a user other than the current one can access a file. */
+export const isExposed = ({mode, uid}: Pick<Stats, 'mode' | 'uid'>): boolean =>
+	(mode & 0o077) !== 0 || uid !== process.geteuid?.();
+
 /**
  * @returns The key in the file; undefined if there is no such file.
  * @throws HekafsError HEKAFS_STATE_INVALID if another user can access the file or its content is damaged; HEKAFS_STATE_UNREADABLE.
@@ -106,7 +110,7 @@ export const readNodeKey = (file: string): NodeKey | undefined => {
 	}
 	try {
 		const {mode, uid} = fstatSync(fd);
-		if ((mode & 0o077) !== 0 || uid !== process.geteuid?.())
+		if (isExposed({mode, uid}))
 			throw new HekafsError(
 				'HEKAFS_STATE_INVALID',
 				`The private key ${file} is accessible to other users (owner ${uid}, mode ${(mode & 0o777).toString(8)})`,

@@ -56,20 +56,35 @@ export const socketDescriptorsOf = (pid: number): ReadonlyMap<number, number> | 
 	return descriptors;
 };
 
+export interface Listener {
+	readonly uid: number;
+	/** Undefined if the process is not visible, as in another PID namespace. */
+	readonly pid: number | undefined;
+	/** The name of the process, with unusual characters replaced; empty without `pid`. */
+	readonly command: string;
+	/** For messages, such as `python3 (process 812, uid 1000)`. */
+	readonly description: string;
+}
+
+/** Finds the process of each listening socket on a port. Reads the descriptors of all processes, so it is slow. */
+export const findListeners = (port: number): readonly Listener[] =>
+	listTcpSockets()
+		.filter(({state, local}) => state === 'listening' && portOf(local) === port)
+		.map(({uid, inode}) => {
+			const pid = readdirSync('/proc')
+				.map(Number)
+				.find(each => each > 0 && socketDescriptorsOf(each)?.has(inode));
+			if (pid === undefined) return {uid, pid, command: '', description: `a process of uid ${uid}`};
+			// A user can give a process any name.
+			const command = readOrNothing(`/proc/${pid}/comm`)
+				.trim()
+				.replaceAll(/[^\w.:+-]/g, '?');
+			return {uid, pid, command, description: `${command} (process ${pid}, uid ${uid})`};
+		});
+
 /** @returns The listener on a port for an error message, such as `python3 (process 812, uid 1000)`, or `another process`. */
-export const describeListener = (port: number): string => {
-	const socket = listTcpSockets().find(({state, local}) => state === 'listening' && portOf(local) === port);
-	if (socket === undefined) return 'another process';
-	const pid = readdirSync('/proc')
-		.map(Number)
-		.find(each => each > 0 && socketDescriptorsOf(each)?.has(socket.inode));
-	if (pid === undefined) return `a process of uid ${socket.uid}`;
-	// A user can give a process any name.
-	const command = readOrNothing(`/proc/${pid}/comm`)
-		.trim()
-		.replaceAll(/[^\w.:+-]/g, '?');
-	return `${command} (process ${pid}, uid ${socket.uid})`;
-};
+export const describeListener = (port: number): string =>
+	findListeners(port)[0]?.description ?? 'another process';
 
 const SHUT_RDWR = 2;
 const sysShutdown = bind<(fd: number, how: number) => number>('int shutdown(int fd, int how)');

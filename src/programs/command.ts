@@ -29,7 +29,7 @@ export const ABANDON_AFTER_MS = 1500;
 /** A root login by `su` has no sbin directories in PATH, and glusterfs is in one. */
 export const SBIN = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
 /** mount(8) starts its helpers, and so a hekafsd, without a PATH. */
-const DEFAULT_PATH = '/usr/local/bin:/usr/bin:/bin';
+export const DEFAULT_PATH = '/usr/local/bin:/usr/bin:/bin';
 
 /** Which Debian package has a program. */
 const PACKAGES: Readonly<Partial<Record<string, string>>> = {

@@ -28,7 +28,9 @@ const requireUnused = async (context: TrustContext, claims: TokenClaims): Promis
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
 		`The token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
-		{remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${FORGET}.`},
+		{
+			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${FORGET}; then run \`hfs_config join\` again.`,
+		},
 	);
 };
 

@@ -58,7 +58,7 @@ test('what could not be seen is said, and never passes', t => {
 	t.is(result, 'incomplete');
 	t.deepEqual(
 		passed,
-		['settings', 'names', 'clocks', 'versions'].filter(check => passed.includes(check as never)),
+		['settings', 'keys', 'names', 'clocks', 'versions'].filter(check => passed.includes(check as never)),
 	);
 	for (const check of [
 		'fuse',
@@ -97,9 +97,6 @@ test('settings: the line that is wrong is made a comment; what is no line of a f
 	t.is(remedy.command, "sed -i '3s/^/# /' '/etc/my conf' && hekafsd --check-config");
 	t.is(only({settings: ['unknown variable HEKAFS_RUNN']}).remedy.command, 'hekafsd --check-config');
 	t.deepEqual(codes({state: unseen('/var/lib/hekafs/state.json: it is not JSON')}), ['state-invalid']);
-	const pem = (why: string) => only({settings: [`the certificate file /etc/hekafs.tls/node.pem ${why}`]});
-	t.is(pem('is valid until Jan  1 00:00:00 2027 GMT only').severity, 'warning');
-	t.is(pem("can't be read").severity, 'problem');
 });
 
 test('/dev/fuse', t => {
@@ -347,7 +344,7 @@ test('a local directory: what concerns GlusterFS is not looked for', t => {
 		programs: seen([{name: 'x', files: []}]),
 	});
 	t.deepEqual([findings, unchecked], [[], []]);
-	t.deepEqual(passed, ['settings', 'fuse', 'disk', 'hekafsd', 'agreement']);
+	t.deepEqual(passed, ['settings', 'keys', 'fuse', 'disk', 'hekafsd', 'agreement']);
 });
 
 test('the catalogue: causes stand before what they cause; words come back from a shell as they were', t => {

@@ -1,7 +1,7 @@
 /** The doctor's judgement of other nodes: who blocks ports and how the command that opens them reads; a node that reaches few others or none. */
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
-import {openPort} from '../../../src/doctor/commands.ts';
+import {openPort, printJoin} from '../../../src/doctor/commands.ts';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
 import {type Epoch, type NodeUuid} from '../../../src/membership/ids.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
@@ -100,26 +100,29 @@ test('ports to here, as the others say', t => {
 test('a new machine with the name of a lost member: the old one is given up before the new one is probed', t => {
 	const other = '99999999-9999-4999-8999-999999999999' as NodeUuid;
 	const away = {report: unseen('x'), clock: unseen('x'), reach: unseen('x')};
-	const first = {...BETA, ...away, brick: at('refused', 24_100), replacedBy: other};
+	const fresh = {
+		...away,
+		has: 'nothing',
+		claim: {uuid: other, version: '0.3.0', filesystemId: null, peers: []},
+	} as const;
+	const first = {...BETA, ...fresh, brick: at('refused', 24_100)};
 	const second = makeServerSet(FILESYSTEM, 1 as Epoch, SET.servers.toReversed());
-	const server = only({report: seen(reportOf({set: second})), members: seen([first])});
+	const server = only({addresses: [], report: seen(reportOf({set: second})), members: seen([first])});
 	t.deepEqual([server.code, server.subject, server.remedy.on], ['node-replaced', NODE_B, null]);
 	t.is(server.remedy.command, null, 'without the first of two servers there is no quorum');
-	const member = only({members: seen([BETA, {...GAMMA, ...away, replacedBy: other}])});
-	t.is(member.remedy.command, 'gluster --mode=script peer detach gamma force && gluster peer probe gamma');
+	const member = only({addresses: [], members: seen([BETA, {...GAMMA, ...fresh}])});
+	const command = `hfs_config remove ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma && ${printJoin()}`;
+	t.is(member.remedy.command, command);
 	const set = makeServerSet(FILESYSTEM, 1 as Epoch, [
 		...SET.servers,
 		{uuid: NODE_C, address: 'gamma', port: 24_100},
 	]);
 	const report = seen(reportOf({set}, reasonFor.serverDown(set.servers[2]!)));
 	const beta = {...BETA, report: seen(reportOf({node: {uuid: NODE_B, hostname: 'beta'}, set}))};
-	const third = {...GAMMA, ...away, brick: at('refused', 24_100), replacedBy: other};
-	t.is(
-		only({report, members: seen([beta, third])}).remedy.command,
-		`hfs_config retire ${NODE_C} && gluster --mode=script peer detach gamma force && gluster peer probe gamma`,
-	);
-	// The name of one member leads to the other.
-	t.deepEqual(codes({members: seen([BETA, {...GAMMA, ...away, replacedBy: NODE_B}])}), []);
+	const third = {...GAMMA, ...fresh, brick: at('refused', 24_100)};
+	t.is(only({addresses: [], report, members: seen([beta, third])}).remedy.command, command);
+	const impostor = only({report, members: seen([beta, {...third, brick: BETA.brick}])});
+	t.is(impostor.code, 'peer-untrusted', 'the brick still presents the certificate of the member');
 });
 
 const closed = (result: 'silent' | 'failed', port: number) => ({port, result, problem: 'x'}) as const;
@@ -187,8 +190,8 @@ test('a node that was detached while it was off is told so, and where it is prob
 	const failed = {report: seen(reportOf({}, reasonFor.mountFailed('glusterfs ended')))};
 	const {code, subject, text, remedy} = only({...failed, members: seen([{...BETA, report}, GAMMA])});
 	t.deepEqual([code, subject, remedy.on], ['not-a-member', NODE_A, 'beta']);
-	t.is(remedy.command, 'gluster peer probe alpha');
-	t.regex(text, /no member .* to beta \(/);
+	t.is(remedy.command, `gluster peer probe alpha && ${printJoin()}`);
+	t.regex(text, /not a peer of glusterd on beta \(/);
 	// There nobody is known as long as glusterd does not run.
 	const down = {...BETA, report, glusterd: {port: 24_007, result: 'refused', problem: ''} as const};
 	t.is(only({members: seen([down, GAMMA])}).code, 'glusterd-down');

@@ -1,5 +1,9 @@
+import {once} from 'node:events';
+import {createServer} from 'node:http';
+import {type AddressInfo} from 'node:net';
 import test from 'ava';
 import {diagnose} from '../../../src/doctor/diagnose.ts';
+import {identifyHolders, probeAddresses} from '../../../src/doctor/observe-keys.ts';
 import {everybody, seeMembers, type MemberQuery} from '../../../src/doctor/observe-members.ts';
 import {listeningPorts, tryPorts, withReach} from '../../../src/doctor/observe-network.ts';
 import {HEALTHY, reportOf, seen} from '../../support/doctor-seen.ts';
@@ -13,9 +17,10 @@ import {
 	startNode,
 	type HttpNode,
 } from '../../support/http-node.ts';
+import {credentialsOf, newKey} from '../../support/keys.ts';
 
 const {b: credentials} = await memberCredentials();
-const asking = (node: HttpNode, changes: Partial<MemberQuery> = {}): MemberQuery => ({
+const asking = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}): MemberQuery => ({
 	self: NODE_B,
 	set: null,
 	peerPort: node.port,
@@ -36,6 +41,8 @@ test('a member whose clock is an hour ahead, as its report tells it', async t =>
 	t.is(member!.http.result, 'open');
 	const {findings} = diagnose({
 		...HEALTHY,
+		self: {...HEALTHY.self, uuid: NODE_B},
+		addresses: [],
 		members: seen([{...member!, glusterd: {port: 24_007, result: 'open', problem: ''}}]),
 	});
 	t.deepEqual(
@@ -52,6 +59,34 @@ test('a member is asked whether it reaches this node, unless this node has no ke
 	const [without] = await seeMembers([MEMBER], asking(node, {credentials: undefined}));
 	t.is(without!.reach.kind, 'unseen');
 	t.is(node.calls.length, 1);
+});
+
+test('a peer that does not list this node is identified by its public report', async t => {
+	await using node = await startNode();
+	const [member] = await seeMembers([MEMBER], asking(node, {credentials: credentialsOf(await newKey())}));
+	t.like(member, {listed: 'never', has: 'keyring', claim: {uuid: NODE_A, peers: [NODE_B, NODE_C]}});
+});
+
+test('a listener without TLS is an old hekafsd only if it serves a status report', async t => {
+	for (const [body, version] of [
+		[JSON.stringify(reportOf({version: '0.2.0'})), '0.2.0'],
+		['hello', undefined],
+	] as const) {
+		await using server = createServer((_, response) => response.end(body)).listen(0, '127.0.0.1');
+		await once(server, 'listening');
+		const [member] = await seeMembers([MEMBER], asking(server.address() as AddressInfo));
+		t.deepEqual([member!.has, member!.claim?.version], ['no-tls', version]);
+	}
+});
+
+test('an address is attributed to the member whose certificate any of its ports presents', async t => {
+	await using node = await startNode();
+	const gone = await startNode();
+	await gone[Symbol.asyncDispose]();
+	const probes = await probeAddresses([{...MEMBER, uuid: NODE_C}], [gone.port, node.port], credentials);
+	t.deepEqual(identifyHolders(probes, credentials, NODE_B), [
+		{node: NODE_C, name: '127.0.0.1', ip: '127.0.0.1', holders: [NODE_A]},
+	]);
 });
 
 test('one that is away: its ports say how, nothing is asked', async t => {
