@@ -2,6 +2,7 @@
 import {createServer} from 'node:net';
 import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
+import {type Diagnosis} from '../../src/doctor/diagnose.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {asNobody} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -36,17 +37,43 @@ nativeTest(NEEDS, 'no /dev/fuse', async t => {
 	t.regex(running.output(), /\/dev\/fuse[^]*modprobe fuse/);
 });
 
-nativeTest(NEEDS, 'port in use: named, and nothing stays mounted', async t => {
+nativeTest(NEEDS, 'mounts although its port is in use, and names the process', async t => {
 	await using daemon = new LocalDaemon();
 	const server = createServer();
+	t.teardown(() => void server.close());
 	await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
 	const {port} = server.address() as {port: number};
-	const running = daemon.spawn({'--listen': `127.0.0.1:${port}`});
-	t.is((await running.ended).exitCode, 7, running.output());
-	t.regex(running.output(), new RegExp(`127.0.0.1:${port}[^]*--listen`));
-	t.is(daemon.mountedType(), undefined);
-	server.close();
+	await daemon.start({'--listen': `127.0.0.1:${port}`});
+	t.is((await daemon.shell('echo 1 >"$1"/file && cat "$1"/file')).stdout, '1\n');
+	const named = new RegExp(
+		`port-in-use[^]*port ${port} is in use by \\S+ \\(process ${process.pid},[^]*--listen`,
+	);
+	for (const command of ['status', 'doctor']) t.regex((await daemon.hfs(command, '--json')).stdout, named);
 });
+
+nativeTest(
+	NEEDS,
+	'refuses an exposed or damaged key and a damaged keyring; the remedies of doctor work',
+	async t => {
+		await using daemon = new LocalDaemon();
+		await daemon.start();
+		const env = {HEKAFS_STATE: daemon.state, HEKAFS_BACKEND: `local:${daemon.backing}`};
+		for (const [code, damage] of [
+			['key-exposed', 'chmod 640 node.pem'],
+			['key-invalid', 'truncate -s 100 node.pem'],
+			['keyring-invalid', 'echo { >keyring.json'],
+		] as const) {
+			await daemon.stop();
+			await daemon.exec(['sh', '-c', damage], {cwd: daemon.state});
+			t.is((await daemon.spawn().ended).exitCode, 10, code);
+			const {stdout} = await daemon.exec(daemon.hfsCommand('doctor', '--json'), {env});
+			const found = (JSON.parse(stdout) as Diagnosis).findings.find(({check}) => check === 'keys');
+			t.is(found?.code, code, stdout);
+			await daemon.exec(['sh', '-c', found!.remedy.command!]);
+			await daemon.start();
+		}
+	},
+);
 
 nativeTest(NEEDS, 'an unreadable state file, and one with garbage', async t => {
 	await using daemon = new LocalDaemon();

@@ -1,0 +1,62 @@
+/** An unprivileged user listens on a port of a config server before hekafsd starts. */
+import {type Finding} from '../../src/doctor/finding.ts';
+import {Cluster, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
+import {diagnoseOn} from '../support/doctor.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Host} from '../support/lab-host.ts';
+import {asNobody} from '../support/programs.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+/** A web server that takes the name of the process it displaces. Arguments: port, name. */
+const OCCUPY = `process.title = process.argv[2];
+require('node:http').createServer((_, response) => response.end()).listen(Number(process.argv[1]), () => console.log('listening'));`;
+
+const portFindingOn = async (host: Host): Promise<Finding | undefined> =>
+	(await diagnoseOn(host)).findings.find(({code}) => code === 'port-in-use');
+
+for (const [port, name, reason] of [
+	[8080, 'hekafsd', 'port-in-use'],
+	[24_100, 'glusterfsd', 'brick-down'],
+] as const)
+	nativeTest(
+		[...LAB, 'gluster'],
+		`mounts while a user holds port ${port}, names the process, and recovers`,
+		async t => {
+			await using cluster = await Cluster.serving(3);
+			const [h1, h3] = [cluster.host(1), cluster.host(3)];
+			await stopHekafsd(cluster.daemon(h3));
+			await using occupant = await h3.spawn([...asNobody, 'node', '-e', OCCUPY, String(port), name]);
+			await occupant.waitForOutput(/listening/);
+			const named = `${port} is in use by ${name} (process ${occupant.pid}, uid 65534)`;
+			t.true((await portFindingOn(h3))?.text.includes(named), 'doctor names it while hekafsd is down');
+
+			await cluster.start(h3);
+			await untilSentinel(h3, 'writable', true);
+			await h3.writeFile(`${ROOT}/file`, 'by h3\n');
+			t.is(await h1.readFile(`${ROOT}/file`), 'by h3\n');
+			await waitFor(
+				async () =>
+					(await h3.readFile(`${SENTINELS}/reason`))
+						.split('\n')
+						.some(line => line.startsWith(`${reason}\t`) && line.includes(named)),
+				{what: `the reason ${reason} names the process`},
+			);
+
+			const [local, remote] = await Promise.all([diagnoseOn(h3), diagnoseOn(h1)]);
+			for (const [{findings}, on] of [
+				[local, null],
+				[remote, 'h3'],
+			] as const)
+				t.deepEqual(
+					findings.map(({code, remedy}) => [code, remedy.on]),
+					[['port-in-use', on]],
+					JSON.stringify(findings),
+				);
+			t.true(local.findings[0]!.text.includes(named));
+
+			await h3.shell(local.findings[0]!.remedy.command!);
+			await cluster.untilWhole();
+			t.is(await portFindingOn(h3), undefined);
+		},
+	);

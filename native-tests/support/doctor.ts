@@ -1,0 +1,12 @@
+/** Runs `hfs_config doctor` on a host of the lab. */
+import {type Diagnosis} from '../../src/doctor/diagnose.ts';
+import {type Host} from './lab-host.ts';
+
+/** Longer than the doctor's own limit of 90 s. */
+const TIMEOUT_MS = 150_000;
+
+export const diagnoseOn = async (host: Host): Promise<Omit<Diagnosis, 'passed'>> => {
+	const {stdout, stderr} = await host.hfs(['doctor', '--json'], {timeoutMs: TIMEOUT_MS});
+	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);
+	return JSON.parse(stdout) as Diagnosis;
+};
