@@ -69,12 +69,13 @@ nativeTest(
 			`printf '# the password is ${PLANTED.comment}\\npasswort = ${PLANTED.key}\\nwrite-wait = ${PLANTED.key}\\n' > /etc/hekafs.conf`,
 		);
 		await using argument = await h1.spawn(['sh', '-c', 'sleep 1000', PLANTED.argument]);
-		const secret = (await h1.readFile('/var/lib/hekafs/secret')).trim();
-		t.regex(secret, /^[0-9a-f]{64}$/);
-		// A secret that has got into a log all the same.
-		await h1.shell(
-			'{ printf "2026-01-02T03:04:05.000Z hekafsd: "; cat /var/lib/hekafs/secret; } >> /var/log/hekafs/hekafsd.log',
-		);
+		const token = (await config(h1, 'token')).trim();
+		const pem = await h1.readFile('/var/lib/hekafs/node.pem');
+		const keyLines = /PRIVATE KEY-----\n([^]+?)\n-----END/.exec(pem)![1]!.split('\n');
+		// Both have got into a log by mistake.
+		await h1.shell('cat >> /var/log/hekafs/hekafsd.log', [], {
+			input: [token, pem].map(text => `2026-01-02T03:04:05.000Z hekafsd: ${text}\n`).join(''),
+		});
 		t.true(argument.running());
 
 		const bundle = async (file: string): Promise<string> => {
@@ -85,7 +86,7 @@ nativeTest(
 			t.is(exitCode, 0, stderr);
 			t.is(await h1.shell('stat -c "%a %U" "$1"', [file]), '600 root\n');
 			await h1.shell('mkdir -p "$1.d" && tar -xzf "$1" -C "$1.d" --strip-components=1', [file]);
-			for (const text of [...Object.values(PLANTED), secret])
+			for (const text of [...Object.values(PLANTED), token.slice(-40), ...keyLines])
 				t.is((await h1.exec(['grep', '-rlF', '--', text, `${file}.d`])).stdout, '', text);
 			return stdout;
 		};
@@ -110,7 +111,7 @@ nativeTest(
 			'logs/glusterd.log',
 		])
 			t.true(names.includes(name), name);
-		t.true(inside.leftOut.some(({what}) => what === 'the secret of the cluster'));
+		t.true(inside.leftOut.some(({what}) => what === 'the private key of this node'));
 		const log = await h1.readFile('/srv/one.tar.gz.d/logs/client.log');
 		t.regex(log, /remote operation failed.*‹path› .*\{errno=2\} \{error=No such file or directory\}/);
 		t.regex(log, /a line that stays/);
