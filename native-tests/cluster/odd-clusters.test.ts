@@ -1,8 +1,9 @@
 /** Clusters that are not as they should be: two filesystems, no glusterd, missing programs, unreachable members. */
 import {adminOf} from '../support/admin.ts';
-import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
 import {follow} from '../support/follow.ts';
-import {Lab} from '../support/lab.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {probePeers} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
@@ -10,12 +11,11 @@ const NEEDS = [...LAB, 'gluster'] as const;
 
 nativeTest(
 	NEEDS,
-	'founding is refused while a member can not be asked; two filesystem ids close every gate',
+	'refuses to bootstrap while a peer is unreachable; two filesystems among members close every gate',
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		cluster.daemon(h2).signal('SIGKILL');
-		await cluster.daemon(h2).exited;
+		await stopHekafsd(cluster.daemon(h2));
 		await waitFor(async () => /can't be asked/.test((await h1.hfs(['serve'])).stderr), {
 			what: 'founding is refused while h2 is silent',
 		});
@@ -23,10 +23,12 @@ nativeTest(
 		await config(h1, 'serve', '--found');
 		await untilSentinel(h1, 'writable', true);
 		await h1.writeFile(`${ROOT}/one`, 'of h1\n');
+		await cluster.start(h2);
+		await joinAll(h1, [h2]);
 
-		// The operator's word was wrong: h2 founds one, too, while h1 is away.
-		cluster.daemon(h1).signal('SIGTERM');
-		await cluster.daemon(h1).exited;
+		// As in a rescue: h1 is believed lost, and h2 bootstraps a new filesystem. Both still have the keyring.
+		for (const host of [h2, h1]) await stopHekafsd(cluster.daemon(host));
+		await h2.run(['rm', '/var/lib/hekafs/state.json']);
 		await cluster.start(h2);
 		await config(h2, 'serve', '--found');
 		await untilSentinel(h2, 'writable', true);
@@ -55,26 +57,50 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'machines that served alone before they were probed: the filesystem that nobody has used gives way',
+	'a join gives up an unused filesystem; with a used one it is refused and loses nothing',
 	async t => {
-		await using lab = await Lab.up(2);
-		const [h1, h2] = [lab.host(1), lab.host(2)];
-		for (const host of lab.hosts) {
-			await host.startGlusterd();
-			await host.startHekafsd();
+		await using cluster = await Cluster.up(3, {
+			glusterd: false,
+			beforeStart: async host => {
+				if (host.processes('glusterd -p').length === 0) await host.startGlusterd();
+			},
+		});
+		const {hosts} = cluster.lab;
+		const [h1, unused, used] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		for (const host of hosts) {
 			await waitFor(async () => (await host.hfs(['serve'])).exitCode === 0, {
-				what: `${host.name} founds a filesystem`,
+				what: `${host.name} bootstraps a filesystem`,
 			});
 			await config(host, 'init');
 		}
-		await h1.writeFile(`${ROOT}/one`, 'of h1\n');
-		await h2.run(['gluster', '--mode=script', 'peer', 'probe', 'h1']);
-		await waitFor(async () => (await h2.exec(['cat', `${ROOT}/one`])).stdout === 'of h1\n', {
-			what: 'h2 has the file of h1',
-		});
-		for (const host of lab.hosts) await untilSentinel(host, 'healthy', true);
-		t.is((await statusOf(h2)).set?.servers.length, 1);
-		await config(h2, 'serve');
+		for (const host of [h1, used]) await host.writeFile(`${ROOT}/one`, `of ${host.name}\n`);
+		await probePeers(hosts);
+		// `members` makes a node request the status of all its peers.
+		for (const host of hosts) await config(host, 'members');
+		t.false(await unused.exists(`${ROOT}/one`), 'a probe alone changes nothing');
+
+		const token = (await config(h1, 'token')).trim();
+		await config(unused, 'join', token);
+		t.is(await unused.readFile(`${ROOT}/one`), 'of h1\n');
+		t.is((await statusOf(unused)).set?.servers.length, 1);
+
+		const refused = await used.hfs(['join', token]);
+		t.is(refused.exitCode, 6, refused.stderr);
+		t.regex(refused.stderr, /another cluster[^]*hfs_config backup/);
+		t.is(await used.readFile(`${ROOT}/one`), 'of h3\n');
+		for (const host of hosts) {
+			await untilSentinel(host, 'healthy', true);
+			await host.writeFile(`${ROOT}/by-${host.name}`, '');
+		}
+		await config(unused, 'serve');
+
+		// The procedure of the manual moves the node over, and retains its brick.
+		await stopHekafsd(cluster.daemon(used));
+		await follow(t, await adminOf(used), 'docs/OPERATING.md', 'Two filesystems');
+		await cluster.start(used);
+		await config(used, 'join', token);
+		t.is(await used.readFile(`${ROOT}/one`), 'of h1\n');
+		t.is(await used.shell('cat /var/lib/hekafs/bricks/*/one'), 'of h3\n');
 	},
 );
 

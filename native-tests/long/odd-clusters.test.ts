@@ -1,5 +1,5 @@
 /** Further clusters that are not as they should be, or busy from all sides; some minutes. */
-import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
+import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
 import {connectedPeers, Lab, probePeers} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -90,6 +90,7 @@ nativeTest(
 			what: 'h1 founds a filesystem without being told to',
 		});
 		await config(h1, 'init');
+		await joinAll(h1, [h2]);
 		await config(h2, 'serve');
 		await untilSentinel(h2, 'healthy', true);
 		for (const daemon of daemons) t.true(daemon.running(), 'each is still the process that it was');

@@ -1,46 +1,104 @@
-/** Nodes that are detached, or come with a filesystem of their own: who is shut out, and what the doctor says; its remedies, pasted, mend it. */
-import {adminOf} from '../support/admin.ts';
+/** Nodes that have not joined, were removed, detached or reinstalled, or have wrong addresses: what the doctor says, and that its remedies work. */
+import {type ExecutionContext} from 'ava';
+import {type Finding} from '../../src/doctor/finding.ts';
+import {type Admin, adminOf} from '../support/admin.ts';
 import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
-import {Lab, probePeers} from '../support/lab.ts';
+import {diagnoseOn} from '../support/doctor.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
+import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-interface Finding {
-	readonly code: string;
-	readonly remedy: {readonly on: string | null; readonly command: string};
-}
-/** From `hfs_config doctor --json`. */
-const findingsOf = (json: string): readonly Finding[] =>
-	(JSON.parse(json) as {readonly findings: readonly Finding[]}).findings;
+const untilReason = async (host: Host, pattern: RegExp): Promise<void> => {
+	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
+		what: `the reason of ${host.name} matches ${pattern.source}`,
+	});
+};
+
+/** Asserts that the doctor has one finding. @param on The node of its remedy. */
+const onlyFinding = async (
+	t: ExecutionContext,
+	host: Host,
+	code: string,
+	on: string | null,
+): Promise<Finding> => {
+	const {findings, unchecked} = await diagnoseOn(host);
+	const shown = JSON.stringify({findings, unchecked}, null, 1);
+	t.deepEqual(
+		findings.map(one => [one.code, one.remedy.on]),
+		[[code, on]],
+		shown,
+	);
+	t.true(unchecked.length <= 2, shown);
+	return findings[0]!;
+};
+
+const paste = async (t: ExecutionContext, admin: Admin, command: string): Promise<string> => {
+	const {exitCode, stdout, stderr} = await admin.bash(command);
+	t.is(exitCode, 0, `${command}\n${stdout}${stderr}`);
+	return stdout;
+};
+
+/** Runs a remedy on a member, and the join command that it prints on the other node. */
+const joinByRemedy = async (
+	t: ExecutionContext,
+	{remedy}: Finding,
+	member: Admin,
+	joining: Admin,
+): Promise<void> => {
+	const printed = await paste(t, member, remedy.command!);
+	await paste(t, joining, printed.trim().split('\n').at(-1)!);
+	await untilSentinel(joining.host, 'healthy', true);
+};
 
 nativeTest(
 	NEEDS,
-	'a node that is detached from the cluster is shut out; probed again it is back',
+	'a peer that has not joined, was removed, or lost its keyring is one finding on each side',
 	async t => {
-		await using cluster = await Cluster.serving(2, 1);
+		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		const peer = (what: string): Promise<string> =>
-			h1.run(['gluster', '--mode=script', 'peer', ...what.split(' ')]);
-		await peer('detach h2 force');
-		await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('do not admit this node'), {
-			what: 'h2 is told that it is no member',
-		});
-		await h1.writeFile(`${ROOT}/secret`, 'not for h2\n');
-		t.false(await h2.exists(`${ROOT}/secret`));
-		t.not((await h2.exec(['touch', `${ROOT}/by-h2`])).exitCode, 0);
-		await peer('probe h2');
-		await untilSentinel(h2, 'writable', true);
-		t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
+		const [admin1, admin2] = [await adminOf(h1), await adminOf(h2)];
+		await config(h1, 'serve');
+		const diagnoseAndJoin = async (text: RegExp): Promise<void> => {
+			await untilReason(h2, /^not-joined\t/);
+			await untilSentinel(h1, 'healthy', true);
+			const peer = await onlyFinding(t, h1, 'peer-untrusted', null);
+			t.is(peer.severity, 'warning');
+			t.regex(peer.text, text);
+			const own = await onlyFinding(t, h2, 'not-joined', 'h1');
+			t.is(own.remedy.command, peer.remedy.command);
+			await joinByRemedy(t, own, admin1, admin2);
+		};
+		await diagnoseAndJoin(/has not joined/);
+		await config(h1, 'remove', 'h2');
+		await diagnoseAndJoin(/was removed/);
+		for (const file of ['keyring.json', 'node.pem']) {
+			await stopHekafsd(cluster.daemon(h2));
+			await h2.run(['rm', `/var/lib/hekafs/${file}`]);
+			await cluster.start(h2);
+			await diagnoseAndJoin(/lost its key or its keyring/);
+		}
 	},
 );
+
+nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins again', async t => {
+	await using cluster = await Cluster.serving(2, 1);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
+	await untilReason(h2, /^not-joined\t.*detached/);
+	await h1.writeFile(`${ROOT}/secret`, 'not for h2\n');
+	t.false(await h2.exists(`${ROOT}/secret`));
+	t.not((await h2.exec(['touch', `${ROOT}/by-h2`])).exitCode, 0);
+	await joinByRemedy(t, await onlyFinding(t, h2, 'not-a-member', 'h1'), await adminOf(h1), await adminOf(h2));
+	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
+});
 
 nativeTest(NEEDS, 'a node that was detached while it was off says so, and how it comes back', async t => {
 	await using cluster = await Cluster.serving(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	cluster.daemon(h2).signal('SIGTERM');
-	await cluster.daemon(h2).exited;
+	await stopHekafsd(cluster.daemon(h2));
 	h2.kill(h2.processes('glusterd -p')[0]!.pid);
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
 	// It asks its glusterd every ten seconds; until then it takes h2 for a member.
@@ -49,55 +107,84 @@ nativeTest(NEEDS, 'a node that was detached while it was off says so, and how it
 	});
 	await h2.startGlusterd();
 	await cluster.start(h2);
-	await waitFor(async () => /^mount-failed\t.*do not admit/.test(await h2.readFile(`${SENTINELS}/reason`)), {
-		what: 'the first reason of h2 is that it is no member',
-	});
-	const {stdout} = await h2.hfs(['doctor', '--json'], {timeoutMs: 150_000});
-	const findings = findingsOf(stdout);
-	t.deepEqual(
-		findings.map(({code, remedy}) => [code, remedy.on]),
-		[['not-a-member', 'h1']],
-		stdout,
-	);
-	await h1.shell(findings[0]!.remedy.command);
-	await untilSentinel(h2, 'healthy', true);
+	await untilReason(h2, /^not-joined\t.*detached/);
+	await joinByRemedy(t, await onlyFinding(t, h2, 'not-a-member', 'h1'), await adminOf(h1), await adminOf(h2));
 });
 
 nativeTest(
 	NEEDS,
-	'the cluster of a probed node that has a filesystem of its own goes on; the doctor lets that one follow',
+	'the remedy for a reinstalled machine removes the old node and joins the new one',
 	async t => {
-		await using lab = await Lab.up(4);
-		const [h1, h2, h3, h4] = [lab.host(1), lab.host(2), lab.host(3), lab.host(4)];
-		for (const host of lab.hosts) await host.startGlusterd();
-		await probePeers([h1, h2, h3]);
-		await Promise.all(lab.hosts.map(async host => host.startHekafsd()));
-		for (const host of [h1, h4]) {
-			await waitFor(async () => (await host.hfs(['serve'])).exitCode === 0, {
-				what: `${host.name} founds a filesystem`,
-			});
-			await config(host, 'init');
-			await host.writeFile(`${ROOT}/used`, `by ${host.name}\n`);
-		}
-		for (const host of [h2, h3]) await untilSentinel(host, 'writable', true);
-		await h1.run(['gluster', '--mode=script', 'peer', 'probe', 'h4']);
-		for (const host of [h1, h2, h3, h4])
-			await waitFor(async () => (await host.readFile(`${SENTINELS}/reason`)).includes('two-filesystems'), {
-				what: `${host.name} names the two filesystems`,
-			});
-		for (const host of [h1, h2, h3]) {
-			// The one brick is restarted to admit h4.
+		await using cluster = await Cluster.serving(2, 1);
+		const [h1, h2] = [cluster.host(1), cluster.host(2)];
+		await stopHekafsd(cluster.daemon(h2));
+		await h2.shell(
+			'kill -9 $(cat /run/glusterd.pid); rm -rf /run/glusterd.pid /var/lib/glusterd/* /var/lib/hekafs/*',
+		);
+		await h2.startGlusterd();
+		await cluster.start(h2);
+		await joinByRemedy(
+			t,
+			await onlyFinding(t, h1, 'node-replaced', null),
+			await adminOf(h1),
+			await adminOf(h2),
+		);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'a wrong address is identified by certificate, also by that of the brick alone',
+	async t => {
+		await using cluster = await Cluster.serving(3, 2);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const hosts = await h3.readFile('/etc/hosts');
+		const resolveH2To = async ({address}: Host): Promise<void> =>
+			h3.writeFile('/etc/hosts', hosts.replace(`${h2.address} `, `${address} `));
+		await resolveH2To(h3);
+		t.regex(
+			(await onlyFinding(t, h3, 'address-wrong', null)).text,
+			/^h2 resolves to .*, but this node \(h3\) answers/,
+		);
+		await resolveH2To(h1);
+		t.regex(
+			(await onlyFinding(t, h1, 'address-wrong', 'h3')).text,
+			/^h2 resolves to \S+ on h3, but this node/,
+		);
+		// The brick keeps running.
+		cluster.daemon(h1).signal('SIGSTOP');
+		const {findings} = await diagnoseOn(h3);
+		cluster.daemon(h1).signal('SIGCONT');
+		const text = findings.find(({code}) => code === 'address-wrong')?.text ?? '';
+		t.true(text.startsWith(`h2 resolves to ${h1.address} on this node, but h1 (`), JSON.stringify(findings));
+		t.notRegex(JSON.stringify(findings), /retire|remove/);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'the majority keeps writing beside a member with another filesystem; the remedy moves that member over',
+	async t => {
+		await using cluster = await Cluster.serving(3, 1);
+		const {hosts} = cluster.lab;
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		// As in a rescue on h3, while the other two are believed lost.
+		for (const host of hosts.toReversed()) await stopHekafsd(cluster.daemon(host));
+		await h3.run(['rm', '/var/lib/hekafs/state.json']);
+		await cluster.start(h3);
+		await config(h3, 'serve', '--found');
+		for (const host of [h1, h2]) await cluster.start(host);
+		for (const host of hosts) await untilReason(host, /two-filesystems/);
+		for (const host of [h1, h2]) {
 			await untilSentinel(host, 'writable', true);
 			await host.writeFile(`${ROOT}/by-${host.name}`, 'fine\n');
 		}
-		t.not((await h4.exec(['touch', `${ROOT}/by-h4`])).exitCode, 0);
+		t.not((await h3.exec(['touch', `${ROOT}/by-h3`])).exitCode, 0);
 
-		const {stdout} = await h1.hfs(['doctor', '--json'], {timeoutMs: 150_000});
-		const found = findingsOf(stdout).find(({code}) => code === 'two-filesystems');
-		t.is(found?.remedy.on, 'h4', stdout);
-		const pasted = await (await adminOf(h4)).bash(found!.remedy.command);
-		t.is(pasted.exitCode, 0, pasted.stderr);
-		for (const host of lab.hosts) await untilSentinel(host, 'healthy', true);
-		t.is(await h4.readFile(`${ROOT}/by-h1`), 'fine\n');
+		const found = (await diagnoseOn(h1)).findings.find(({code}) => code === 'two-filesystems');
+		t.is(found?.remedy.on, 'h3');
+		await paste(t, await adminOf(h3), found!.remedy.command!);
+		for (const host of hosts) await untilSentinel(host, 'healthy', true);
+		t.is(await h3.readFile(`${ROOT}/by-h1`), 'fine\n');
 	},
 );

@@ -1,7 +1,8 @@
 /** A config server is lost for good, and a new machine gets its name: docs/OPERATING.md, as it stands. */
-import {adminOf} from '../support/admin.ts';
+import {type Admin, adminOf} from '../support/admin.ts';
 import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
 import {commandsOf} from '../support/documented.ts';
+import {diagnoseOn} from '../support/doctor.ts';
 import {compare} from '../support/follow.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -24,16 +25,24 @@ nativeTest(
 		await h3.startGlusterd();
 		await cluster.start(h3);
 		const admins = {h1: await adminOf(h1), h3: await adminOf(h3)};
-		const {stdout} = await admins.h1.bash('hfs_config doctor --json');
-		const {findings} = JSON.parse(stdout) as {findings: ReadonlyArray<{code: string}>};
+		const {findings} = await diagnoseOn(h1);
 		t.deepEqual(
 			findings.map(({code}) => code),
 			['node-replaced'],
 		);
 
 		const commands = commandsOf(OPERATING).filter(({heading}) => heading === SECTION);
-		t.is(commands.length, 4);
-		await compare(t, commands, host => admins[host as keyof typeof admins]);
+		t.is(commands.length, 6);
+		let token = '';
+		await compare(t, commands, host => {
+			const admin = admins[host as keyof typeof admins];
+			const bash: Admin['bash'] = async line => {
+				const result = await admin.bash(line.replace('TOKEN', token));
+				if (line === 'hfs_config token') token = result.stdout.trim();
+				return result;
+			};
+			return {...admin, bash};
+		});
 		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
 		await cluster.untilIdentical([h1, h2, h3]);
 		t.is(await h3.readFile(`${ROOT}/kept`), 'kept\n');
