@@ -71,7 +71,7 @@ const fetchMembers = async ({socketPath, signal}: CommandContext): Promise<reado
 	JSON.parse(await queryControl('/v1/members', {socketPath: socketPath(), signal})) as readonly MemberRow[];
 
 /** The table of `hfs_config members`. Pure. */
-export const membersText = (members: readonly MemberRow[], paint: Paint): string =>
+const membersText = (members: readonly MemberRow[], paint: Paint): string =>
 	renderRows([
 		['NODE', 'ROLE', 'STATE', 'FINGERPRINT', 'UUID'].map(text => ({text, paint: t => paint('bold', t)})),
 		...members.map(({name, local, role, state, fingerprints, uuid}) => [

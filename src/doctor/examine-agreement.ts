@@ -219,6 +219,20 @@ const sets = (
 	});
 };
 
+const keyrings = (
+	own: StatusReport,
+	others: ReadonlyArray<readonly [string, StatusReport]>,
+): readonly Finding[] =>
+	others
+		.filter(([, report]) => report.keyring !== own.keyring)
+		.map(([name, {node}]) =>
+			finding('keyring-differs', node.uuid, `the keyring of ${name} differs from that of this node`, {
+				on: name,
+				command: 'hfs_config members',
+				text: 'Synchronizes the keyrings and lists the members. If the list still differs from the one here, join the node with the wrong list again.',
+			}),
+		);
+
 /** Judges the reports of this node's hekafsd and of the members. */
 export const examineAgreement = (seen: Observations): Examined => {
 	const {report, members, self} = seen;
@@ -235,7 +249,7 @@ export const examineAgreement = (seen: Observations): Examined => {
 	const told = reported.flatMap(([on, its]) => toldBy(its, on)).map(one => findingOf(one, self, reported));
 	const all = [
 		...told.filter(one => !isSeenDirectly(one, seen)),
-		...(report.kind === 'seen' ? sets(report.value, others) : []),
+		...(report.kind === 'seen' ? [...sets(report.value, others), ...keyrings(report.value, others)] : []),
 	];
 	const passing = report.kind === 'seen' ? report.value.reasons.filter(({code}) => passes(code)) : [];
 	return joined([

@@ -51,6 +51,7 @@ export const CATALOGUE = {
 		'hekafsd does not start, and GlusterFS cannot make new connections',
 	),
 	'keyring-invalid': entry('keys', 'problem', 'hekafsd does not start without knowing which keys to trust'),
+	'keyring-differs': entry('keys', 'warning', 'one of the two nodes may still trust a node that was removed'),
 	'openssl-missing': entry(
 		'keys',
 		'problem',

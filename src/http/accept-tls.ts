@@ -36,18 +36,18 @@ export const acceptTls = (
 		socket.once('readable', () => {
 			stopWaiting();
 			const received = socket.read() as Buffer | null;
-			if (received === null) return void socket.destroy();
+			if (received === null) {
+				socket.destroy();
+				return;
+			}
 			socket.unshift(received);
-			if (received[0] !== TLS_HANDSHAKE) return serveHttp.call(server, socket);
-			const {secureContext} = credentials.key;
-			const tls = new TLSSocket(socket, {
-				isServer: true,
-				secureContext,
-				requestCert: true,
-				rejectUnauthorized: false,
-			});
-			below.set(tls, socket);
-			serveHttp.call(server, tls);
+			const options = {isServer: true, secureContext: credentials.key.secureContext, requestCert: true};
+			const stream =
+				received[0] === TLS_HANDSHAKE
+					? new TLSSocket(socket, {...options, rejectUnauthorized: false})
+					: socket;
+			if (stream !== socket) below.set(stream, socket);
+			serveHttp.call(server, stream);
 		});
 	});
 	return socket => below.get(socket) ?? socket;

@@ -119,7 +119,7 @@ const answerPeer = async (
 	{request, response, signal}: Exchange,
 	{credentials, onMember}: HandlerOptions,
 ): Promise<void> => {
-	const certificate = peerCertificateOf(request.socket as TLSSocket);
+	const certificate = request.socket instanceof TLSSocket ? peerCertificateOf(request.socket) : undefined;
 	if (certificate === undefined) throw unauthenticated('the client presented no certificate');
 	const from = credentials.keyring.ownerOf(fingerprintOf(certificate));
 	if (from !== undefined) onMember(request);

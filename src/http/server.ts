@@ -131,7 +131,10 @@ const listenWhenFree = async (
 	for (let attempt = 0; !closing.aborted; attempt++) {
 		if (attempt % DESCRIBE_EVERY === 0) onPortInUse(`port ${port} is in use by ${describeListener(port)}`);
 		const isDue = await delay(LISTEN_AGAIN_MS, true, {signal: closing}).catch(() => false);
-		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) return onPortInUse(undefined);
+		if (isDue && (await listenOnTcp(server, host, port).catch(() => false))) {
+			onPortInUse(undefined);
+			return;
+		}
 	}
 };
 

@@ -223,3 +223,14 @@ test('two filesystems: the few nodes are to follow the many, whichever of them i
 	t.deepEqual([even.remedy.on, even.remedy.command], [null, null]);
 	t.regex(even.remedy.text, /mv \/var\/lib\/hekafs\/state\.json /);
 });
+
+test('warns of a member whose keyring differs', t => {
+	const report = seen(
+		reportOf({
+			node: {uuid: NODE_B, hostname: 'beta'},
+			members: [{uuid: NODE_A, addresses: ['alpha'], connected: true}],
+			keyring: 'other',
+		}),
+	);
+	t.like(only({members: seen([{...BETA, report}, GAMMA])}), {code: 'keyring-differs', subject: NODE_B});
+});
