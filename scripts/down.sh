@@ -74,6 +74,9 @@ known_servers() {
 	' "$state/state.json" 2>/dev/null
 }
 
+# Whether another node has ever joined this node's cluster.
+keyring_lists_others() { [ "$(grep -o '"node": "[^"]*"' "$state/keyring.json" 2>/dev/null | sort -u | wc -l)" -gt 1 ]; }
+
 refuse_careless_purge() {
 	[ -n "$purge" ] && [ -z "$force" ] || return 0
 	local servers
@@ -86,9 +89,9 @@ refuse_careless_purge() {
 delete_data() {
 	local path ours
 	# A name ends in .new while the file is replaced, in .old when an admin has put it aside. The record goes last: as long as it is there,
-	# this can be repeated.
+	# this can be repeated. addresses.json and secret are left over from version 0.2.
 	ours=("$log"/{hekafsd,client,brick,self-heal,mark,repair}.log{,.*}
-		"$state"/{addresses.json,bricks,brick-clocks.json,copy,hekafsd.pid,hooks,journal.json,node-uuid,program,quarantine,retired,secret,state.json}{,.new,.old}
+		"$state"/{addresses.json,bricks,brick-clocks.json,copy,hekafsd.pid,hooks,journal.json,keyring.json,node.pem,node-uuid,program,quarantine,retired,secret,state.json}{,.new,.old}
 		"$record")
 	for path in "${ours[@]}"; do
 		[ -z "$(mounts_below "$path")" ] || fail "something is mounted at $path or below it" "Unmount it first." 6
@@ -120,7 +123,10 @@ down() {
 	local packages
 	packages=$(noted packages | tr '\n' ' ')
 	if [ -n "$purge" ]; then
+		local has_peers=
+		keyring_lists_others && has_peers=yes
 		delete_data
+		[ -z "$has_peers" ] || say "The cluster may still trust the deleted key. To revoke it, run on another member: hfs_config remove $(uname -n)"
 	else
 		rm -f -- "$record"
 		# The data outlives --down, and a later --down --purge must know that it is ours to delete.

@@ -96,6 +96,7 @@ nativeTest([...LAB, 'fuse', 'gluster', 'attr'], 'up, again, down, up with the sa
 
 	const purge = await hekafsUp(h1, '--down', '--purge');
 	t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
+	t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
 	t.true(stranger.running(), '--down ended a process of a chroot');
 	stranger.signal('SIGKILL');
 	await stranger.exited;
@@ -141,6 +142,38 @@ nativeTest(
 		t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
 		t.is((await hekafsUp(h1, '--down')).exitCode, 0);
 		t.is(h1.processes('glusterd').filter(({argv}) => argv[0]?.endsWith('glusterd')).length, 1);
+	},
+);
+
+nativeTest(
+	[...LAB, 'fuse', 'gluster', 'attr'],
+	'further machines join with the printed commands, whether probed before or after hekafs-up',
+	async t => {
+		await using lab = await Lab.up(3);
+		const [h1, h2, h3] = [lab.host(1), lab.host(2), lab.host(3)];
+		const first = await hekafsUp(h1);
+		t.regex(first.stdout, /gluster peer probe NEW.*\n.*hfs_config token.*\n.*hfs_config join TOKEN/);
+		await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
+
+		t.is((await hekafsUp(h2)).exitCode, 0);
+		await h3.startGlusterd();
+		for (const {name} of [h2, h3]) await h1.run(['gluster', 'peer', 'probe', name]);
+		const unjoined = await hekafsUp(h3);
+		t.is(unjoined.exitCode, 4, unjoined.stdout + unjoined.stderr);
+		t.regex(unjoined.stderr, /has not joined the cluster of .*\n.*hfs_config token.*hfs_config join TOKEN/);
+
+		const token = (await inClone(h1, 'hfs_config token')).stdout.trim();
+		for (const host of [h2, h3]) {
+			const joined = await inClone(host, `hfs_config join ${token}`);
+			t.is(joined.exitCode, 0, joined.stderr);
+			t.is(await host.readFile('/etc/hekafs/greeting'), 'hello\n');
+		}
+		const again = await hekafsUp(h3);
+		t.is(again.exitCode, 0, again.stdout + again.stderr);
+
+		const purge = await hekafsUp(h3, '--down', '--purge');
+		t.regex(purge.stdout, /hfs_config remove h3/);
+		t.is(await h3.shell('ls -A /var/lib/hekafs 2>/dev/null || true'), '');
 	},
 );
 
