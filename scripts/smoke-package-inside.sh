@@ -18,6 +18,7 @@ shell "it is mounted, and says what to do" 'grep -q " /etc/hekafs fuse.hekafs " 
 eventually "hfs_config serve founds a filesystem" 'hfs_config serve --found'
 step "hfs_config init" hfs_config init
 eventually "it is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
+shell "hfs_config token creates the keyring" 'hfs_config token | grep -q "^hekafs1[.]" && test -e /var/lib/hekafs/keyring.json'
 shell "it can be written" 'echo kept >/etc/hekafs/file && cat /run/hekafs/hekafsd.pid >/tmp/pid'
 
 [ "$clean" = yes ] || shell "the repository of /etc does not take it for this machine's" '[ -z "$(git -C /etc status --porcelain -uall -- hekafs)" ] && [ -n "$(git -C /etc status --porcelain -- hekafs.conf)" ]'
@@ -32,12 +33,12 @@ shell "nothing is mounted, nothing runs" '! grep hekafs /proc/mounts | grep fuse
 shell "nothing can be written below the mount point" '! touch /etc/hekafs/lost'
 step "hekafsd --daemonize" hekafsd --daemonize
 eventually "healthy again" 'test -e /etc/hekafs/.hekafs/healthy'
-shell "dpkg removes it, and says what stays and how to give it up" 'dpkg -r hekafs 2>&1 | tee /tmp/said && grep "^hekafs: .*: /var/lib/hekafs/bricks/" /tmp/said && grep "hfs_config retire smoke$" /tmp/said'
+shell "dpkg removes it, and says what stays and how to give it up" 'dpkg -r hekafs 2>&1 | tee /tmp/said && grep "^hekafs: .*: /var/lib/hekafs/bricks/" /tmp/said && grep "hfs_config remove smoke$" /tmp/said'
 shell "the daemon has ended" '! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist"'
 [ "$clean" = yes ] || shell "the repository of /etc is as it was" '! grep -x /hekafs/ /etc/.gitignore'
 shell "state and configuration stay" 'test -e /etc/hekafs.conf && test -e /var/lib/hekafs/state.json'
 shell "dpkg purges it without a question" 'dpkg -P hekafs && test ! -e /etc/hekafs.conf && test ! -e /etc/hekafs && test ! -e /var/log/hekafs && test ! -e /run/hekafs'
-shell "the brick stays" 'ls -A /var/lib/hekafs/bricks/*/file'
+shell "the brick stays, with key and keyring" 'ls -A /var/lib/hekafs/bricks/*/file /var/lib/hekafs/node.pem /var/lib/hekafs/keyring.json'
 
 shell "dpkg installs it again, and says that it goes on" 'dpkg --force-unsafe-io -i /mnt/first.deb | tee /tmp/said && grep "goes on with it" /tmp/said && ! grep "no filesystem" /tmp/said'
 step "mount again" mount -t hekafs hekafs /etc/hekafs
