@@ -1,16 +1,22 @@
 #!/bin/bash
 # smoke-ansible.sh DEB: makes a cluster of three hosts with the playbook in examples/ansible, as its README tells; again; with fewer servers;
-# upgrades it. The hosts are booted by systemd, over this machine's root, and Ansible reaches them through their namespaces instead of ssh.
+# removes a host and joins it again; rotates the keys; upgrades it.
+# The hosts are booted by systemd, over this machine's root, and Ansible reaches them through their namespaces instead of ssh.
 set -eu
 here=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")" && pwd)
 
-play() { # play WHAT DEB INVENTORY: the playbook must succeed; its output is in $work/played
+play() { # play WHAT DEB INVENTORY [PLAYBOOK]: the playbook must succeed; its output is in $work/played
 	ANSIBLE_NOCOLOR=1 ANSIBLE_HOST_KEY_CHECKING=False ANSIBLE_LOCAL_TEMP=$work/ansible ANSIBLE_SSH_TRANSFER_METHOD=piped \
-		timeout --kill-after=10 1200 ansible-playbook -i "$work/$3" -e "hekafs_deb=$work/debs/$2" -e "ansible_ssh_executable=$work/enter" \
-		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/hekafs.yml" >"$work/played" 2>&1 </dev/null || {
+		timeout --kill-after=10 1200 ansible-playbook -v -i "$work/$3" -e "hekafs_deb=$work/debs/$2" -e "ansible_ssh_executable=$work/enter" \
+		-e ansible_python_interpreter=/usr/bin/python3 -e ansible_user=root -e '{"hekafs_settings": {"watchers": off}}' "$here/../examples/ansible/${4:-hekafs.yml}" >"$work/played" 2>&1 </dev/null || {
 		echo "✘ $1" && cat "$work/played"
 		exit 1
 	}
+	if grep 'hekafs1[.]' "$work/played"; then echo "✘ $1: the output contains a token" && exit 1; fi
+	echo "✔ $1"
+}
+unchanged() { # unchanged WHAT: the last run of the playbook must have changed nothing
+	if grep -E 'changed=[1-9]' "$work/played"; then echo "✘ $1" && cat "$work/played" && exit 1; fi
 	echo "✔ $1"
 }
 on() { "$work/enter" "$@"; }
@@ -21,7 +27,10 @@ must() { # must WHAT HOST SHELL_TEXT
 	}
 	echo "✔ $1"
 }
-servers() { printf '[hekafs_servers]\n%s\n[hekafs_others]\n%s\n[hekafs:children]\nhekafs_servers\nhekafs_others\n' "${1// /$'\n'}" "${2// /$'\n'}"; }
+servers() { # servers SERVERS OTHERS [REMOVED]: prints an inventory
+	printf '[hekafs_servers]\n%s\n[hekafs_others]\n%s\n[hekafs_removed]\n%s\n' "${1// /$'\n'}" "${2// /$'\n'}" "${3:-}"
+	printf '[hekafs:children]\nhekafs_servers\nhekafs_others\n'
+}
 
 if [ "${1:-}" != --inside ]; then
 	[ $# = 1 ] && [ -f "$1" ] || {
@@ -78,16 +87,25 @@ done
 
 servers 'h1 h2 h3' '' >"$work/three"
 servers 'h1 h2' 'h3' >"$work/two"
+servers 'h1 h2' '' 'h3' >"$work/removed"
 play "three new hosts become a cluster" first.deb three
 for host in h1 h2 h3; do must "$host is healthy, and one of three servers" $host 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 3 ]'; done
 must "h1 writes" h1 'echo kept >/etc/hekafs/file'
 must "h3 reads it" h3 'grep kept /etc/hekafs/file'
 play "again" first.deb three
-grep -E 'changed=[1-9]' "$work/played" && cat "$work/played" && exit 1
-echo "✔ nothing is changed the second time"
+unchanged "nothing is changed the second time"
 play "h3 leaves the servers" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'
-play "h3 becomes one again" first.deb three
+play "h3 is removed" first.deb removed
+must "its key is revoked" h1 'hfs_config members | grep -E "^h3 +- +removed"'
+must "it has noticed" h3 'timeout 60 sh -c "until grep not-joined /etc/hekafs/.hekafs/reason; do sleep 0.2; done"'
+play "the removal again" first.deb removed
+unchanged "nothing is removed twice"
+play "h3 joins and becomes a server again" first.deb three
 must "three servers" h1 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 3 ]'
+for host in h1 h2 h3; do must "the journal of $host has Ansible's commands and no token" $host 'journalctl >/tmp/journal && grep -q "ansible.*command" /tmp/journal && ! grep "hekafs1[.]" /tmp/journal'; done
+must "the fingerprints are saved" h1 'hfs_config members --json | grep -oE "[0-9a-f]{64}" >/tmp/fingerprints'
+play "all keys are rotated" first.deb three rotate-keys.yml
+must "three nodes are up, each with a new key" h1 '[ "$(hfs_config members | grep -c " up ")" = 3 ] && ! hfs_config members --json | grep -Ff /tmp/fingerprints'
 play "the next version is installed, one host after the other" second.deb three
 for host in h1 h2 h3; do must "$host runs it" $host 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\"" && grep kept /etc/hekafs/file'; done

@@ -8,11 +8,31 @@
         path: /usr/bin/hfs_config
       register: hekafs_command
 
+    # Upgrading one host at a time would fence each of them off from the others.
+    - name: Refuse to upgrade from version 0.2
+      ansible.builtin.command: hfs_config --version
+      register: hekafs_version
+      when: hekafs_command.stat.exists
+      changed_when: false
+      failed_when: hekafs_version.stdout is search('^0[.][12][.]')
+
     - name: Install it
       ansible.builtin.include_role:
         name: hekafs
         tasks_from: package
       when: not hekafs_command.stat.exists
+
+# Before any host is added or upgraded: the cluster is not healthy until a lost server is removed.
+- name: Removed hosts
+  hosts: hekafs_servers[0]
+  any_errors_fatal: true
+  gather_facts: false
+  tasks:
+    - name: Remove them from the cluster
+      ansible.builtin.include_role:
+        name: hekafs
+        tasks_from: remove
+      when: groups.hekafs_removed | default([])
 
 # One host at a time: an upgrade restarts its brick, and the next host waits until this one is healthy.
 # The first host that fails ends the run, so that a faulty package meets one server and not all.

@@ -11,7 +11,7 @@ const script = (name: string): string => path.join(repositoryPath, 'scripts', na
 
 nativeTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'systemd', 'ansible'],
-	'three new hosts become a cluster; again changes nothing; a server leaves and comes back; all are upgraded',
+	'three new hosts become a cluster; again changes nothing; a server is removed and joins again; keys are rotated; all are upgraded',
 	async t => {
 		const built = await runCommand([], [script('package.sh')], {
 			timeoutMs: BUILD_LIMIT_MS,

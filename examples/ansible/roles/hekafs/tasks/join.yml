@@ -9,14 +9,24 @@
 
 - name: See who has one
   ansible.builtin.set_fact:
-    hekafs_holders: '{{ hekafs_others.results | rejectattr(''stdout'', ''search'', ''"filesystemId": *null'') | map(attribute=''item'') }}'
+    hekafs_have_filesystem: '{{ hekafs_others.results | rejectattr(''stdout'', ''search'', ''"filesystemId": *null'') }}'
+
+# A host whose key was revoked still reports its filesystem, but cannot issue tokens.
+- name: See which of them are members
+  ansible.builtin.set_fact:
+    hekafs_holders: '{{ hekafs_have_filesystem | rejectattr(''stdout'', ''search'', ''"code": *"not-joined"'') | map(attribute=''item'') }}'
+
+- name: Require a member to join through
+  ansible.builtin.fail:
+    msg: 'A filesystem exists, but no other host of the inventory is a member of its cluster. See hfs_config status on each host.'
+  when: not hekafs_holders and (hekafs_have_filesystem or hekafs_status.filesystemId is not none)
 
 - name: Refuse to found a second one
   ansible.builtin.fail:
     msg: 'No host has a filesystem yet; {{ groups.hekafs_servers[0] }} founds it, so begin there (without --limit).'
   when: not hekafs_holders and inventory_hostname != groups.hekafs_servers[0]
 
-- name: Make this host a member of the cluster
+- name: Make this host a peer of glusterd
   ansible.builtin.command: gluster peer probe {{ hekafs_address }}
   delegate_to: '{{ hekafs_holders[0] }}'
   register: hekafs_probe
@@ -29,13 +39,34 @@
   changed_when: "'already in peer list' not in hekafs_probe.stdout"
   when: hekafs_holders
 
-# hekafsd learns of the filesystem from the other members.
-- name: Wait until this host knows the filesystem
-  ansible.builtin.command: hfs_config status --json
-  register: hekafs_answer
-  until: '''"filesystemId": null'' not in hekafs_answer.stdout'
-  retries: 60
-  delay: 1
-  changed_when: false
-  failed_when: hekafs_answer.rc not in [0, 3, 4]
+- name: Join with a token
   when: hekafs_holders
+  block:
+    # no_log also hides errors, so a separate task reports them. Standard error never contains the token.
+    - name: Create a token on a member
+      ansible.builtin.command: hfs_config token --ttl 5m
+      delegate_to: '{{ hekafs_holders[0] }}'
+      register: hekafs_token
+      changed_when: false
+      failed_when: false
+      no_log: true
+
+    # On standard input, because every user can read the command line of a process.
+    - name: Present the token
+      ansible.builtin.command:
+        cmd: hfs_config join -
+        stdin: '{{ hekafs_token.stdout }}'
+      register: hekafs_join
+      when: hekafs_token.rc == 0
+      changed_when: hekafs_join.rc == 0
+      failed_when: false
+      no_log: true
+
+    - name: Report a failed join
+      ansible.builtin.fail:
+        msg: '{{ hekafs_join.stderr if hekafs_token.rc == 0 else hekafs_token.stderr }}'
+      when: hekafs_token.rc != 0 or hekafs_join.rc != 0
+
+    # A host that joins again may have been retired in the meantime.
+    - name: Read the status again
+      ansible.builtin.include_tasks: look.yml

@@ -6,7 +6,7 @@
 
 - name: Join the cluster
   ansible.builtin.include_tasks: join.yml
-  when: hekafs_status.filesystemId is none
+  when: hekafs_status.filesystemId is none or 'not-joined' in hekafs_status.reasons | map(attribute='code')
 
 - name: Become a config server
   ansible.builtin.command: hfs_config serve

@@ -1,0 +1,15 @@
+# Runs on a member. The removed host is never contacted, since it may be lost or compromised.
+- name: List the members
+  ansible.builtin.command: hfs_config members --json
+  register: hekafs_members
+  changed_when: false
+
+# Exit code 3 (a config server has not confirmed the revocation) fails the run, too.
+- name: Revoke the keys of removed hosts
+  ansible.builtin.command: hfs_config remove {{ item.uuid }}
+  loop: "{{ (hekafs_members.stdout | from_json).members | selectattr('state', 'in', ['up', 'down']) | selectattr('name', 'in', hekafs_removed_names) }}"
+  loop_control:
+    label: '{{ item.name }}'
+  changed_when: true
+  vars:
+    hekafs_removed_names: "{{ groups.hekafs_removed + groups.hekafs_removed | map('extract', hostvars) | selectattr('hekafs_address', 'defined') | map(attribute='hekafs_address') }}"
