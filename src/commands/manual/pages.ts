@@ -113,8 +113,13 @@ const daemonPage = (model: CommandModel): Page => ({
 						'validators, and hooks in `hooks.d`. Each file and its whole path must be writable by root only. Validators run as `--validator-user`, hooks as root.',
 					],
 					['/etc/hekafs', 'the configuration; see hekafs(7).'],
-					['/var/lib/hekafs', 'state, secret and bricks; must outlive a reboot.'],
-					['/run/hekafs', 'control socket, process ids, private mounts.'],
+					['/var/lib/hekafs', 'state and bricks; must outlive a reboot.'],
+					[
+						'/var/lib/hekafs/node.pem',
+						'private key and certificate of this node, generated at the first start. hekafsd refuses to start if another user can access it.',
+					],
+					['/var/lib/hekafs/keyring.json', "the certificates of the cluster's members."],
+					['/run/hekafs', 'control socket, process ids, private mounts, certificate lists for GlusterFS.'],
 					['/var/log/hekafs', 'logs.'],
 				),
 			],
@@ -167,17 +172,26 @@ export const overviewPage: Page = {
 		[
 			'A CLUSTER OF THREE',
 			[
-				text(
-					'The machines h1, h2 and h3 know each other by name. Members of the cluster are those of glusterd, so on h1:',
-				),
+				text('The machines h1, h2 and h3 know each other by name. They must be peers of glusterd, so on h1:'),
 				code('gluster peer probe h2', 'gluster peer probe h3'),
 				text(
 					'and on h2, so that the others know h1 by its name: `gluster peer probe h1`. hekafsd(8) and glusterd run on each node: `systemctl start hekafsd` starts both; where there are no units, `glusterd; hekafsd --daemonize`. The first config server founds the filesystem and fills it, on h1:',
 				),
 				code('hfs_config serve', 'hfs_config init'),
+				text('`hfs_config token` on h1 prints a token. With that token, run on h2 and then on h3:'),
+				code('hfs_config join TOKEN', 'hfs_config serve'),
 				text(
-					'Every node has it at `/etc/hekafs` then. On h2, and then on h3, `hfs_config serve` adds a server and returns when it holds everything. With three the loss of any one is survived.',
+					'`join` returns when the filesystem is mounted at `/etc/hekafs`. `serve` adds a server and returns when it holds everything. With three the loss of any one is survived.',
 				),
+			],
+		],
+		[
+			'KEYS',
+			[
+				text(
+					'Each node has its own key, and nodes exchange files and requests over mutual TLS only. A peer of glusterd gets no data until it has joined. Certificates do not expire. These commands list the nodes, replace the key of this node, and revoke the key of another node:',
+				),
+				code('hfs_config members', 'hfs_config rotate-key', 'hfs_config remove NODE'),
 			],
 		],
 		[
@@ -190,9 +204,9 @@ export const overviewPage: Page = {
 				text(
 					'A server that comes back is brought up to date by itself. One that never will is given up on another node, in HekaFS and in GlusterFS:',
 				),
-				code('hfs_config retire NODE', 'gluster peer detach NODE force'),
+				code('hfs_config remove NODE', 'gluster peer detach NODE force'),
 				text(
-					'A new machine takes its place, under the same name or another one: `gluster peer probe NEW` on a node of the cluster, and only then `hfs_config serve` on the new one. A machine that is no member yet would found a filesystem of its own.',
+					'A new machine takes its place, under the same name or another one: `gluster peer probe NEW` and `hfs_config token` on a node of the cluster, then `hfs_config join TOKEN` and `hfs_config serve` on the new one.',
 				),
 			],
 		],

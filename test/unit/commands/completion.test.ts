@@ -56,6 +56,7 @@ test('node names come from the hekafsd that --run names', async t => {
 	t.deepEqual(await complete(...run, 'al'), ['alpha']);
 	t.deepEqual((await complete(...run, '2222')).sort(), [NODE_B, NODE_C].sort());
 	t.deepEqual(await complete(...run, '--fo'), ['--force']);
+	t.deepEqual(await complete('--run', dirname(node.socketPath), 'remove', 'be'), ['beta']);
 	const everything = await complete(...run, '');
 	for (const name of [NODE_A, 'beta', 'gamma', '10.0.0.2']) t.true(everything.includes(name), name);
 });

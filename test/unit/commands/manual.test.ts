@@ -4,6 +4,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import test from 'ava';
+import {documentedCommands} from '../../../native-tests/support/documented.ts';
 import {leafCommands} from '../../../src/commands/manual/model.ts';
 import {
 	configModel,
@@ -132,7 +133,8 @@ test('the commands by which hekafs(7) makes a cluster are those of the tour, whi
 	const commands = blocks.flatMap(block => (block.kind === 'code' ? block.lines : []));
 	t.true(commands.length >= 4);
 	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
-	for (const command of commands) t.true(tour.includes(`\nh1# ${command}\n`), command);
+	const toured = new Set(documentedCommands(tour).map(({command}) => command));
+	for (const command of commands) t.true(toured.has(command), command);
 });
 
 const tourLockCommands = (): readonly string[] =>
