@@ -1,6 +1,6 @@
 /** Several nodes ask for a change of the server set at the same moment; the one that acts is cut off in the middle of it. */
 import {type ExecutionContext} from 'ava';
-import {brickContent, Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
+import {brickContent, Cluster, config, joinAll, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -34,13 +34,16 @@ const isOne = async (t: ExecutionContext, cluster: Cluster, servers: readonly Ho
 	t.regex(await brickContent(servers[0]!), /kept/);
 };
 
-nativeTest(NEEDS, 'two nodes that found at the same moment: one founds, the other one joins', async t => {
+nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the other has to join', async t => {
 	await using cluster = await Cluster.up(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	await together(t, [
-		[h1, 'serve'],
-		[h2, 'serve'],
-	]);
+	const results = await Promise.all([h1.hfs(['serve'], CHANGE), h2.hfs(['serve'], CHANGE)]);
+	const errors = results.map(({stderr}) => stderr).join('');
+	t.deepEqual(new Set(results.map(({exitCode}) => exitCode)), new Set([0, REFUSED]), errors);
+	t.regex(errors, /hfs_config token.*hfs_config join TOKEN/);
+	const [first, second] = results[0].exitCode === 0 ? [h1, h2] : [h2, h1];
+	await joinAll(first, [second]);
+	await config(second, 'serve');
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
 	await isOne(t, cluster, [h1, h2]);
 });

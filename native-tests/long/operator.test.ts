@@ -21,15 +21,14 @@ nativeTest(
 		// It returned only when the new server held everything.
 		await cluster.untilIdentical([h1, h2], 5000);
 
-		// What anybody may ask shows nothing secret; the secret itself is for root, below the overlay.
-		const secret = (await h2.shell('cat /var/lib/hekafs/bricks/*/.hekafs/secret')).trim();
-		t.regex(secret, /^[0-9a-f]{64}$/);
-		t.is(await h2.shell("stat -c '%a %u' /var/lib/hekafs/bricks/*/.hekafs/secret"), '600 0\n');
-		t.is((await h2.exec(['cat', `${ROOT}/.hekafs/secret`])).exitCode, 1);
+		// The private key is readable by root only, and appears in no public response.
+		const keyLine = (await h2.readFile('/var/lib/hekafs/node.pem')).split('\n')[1]!;
+		t.regex(keyLine, /^[\w+/]{64}$/);
+		t.is(await h2.shell("stat -c '%a %u' /var/lib/hekafs/node.pem"), '600 0\n');
 		const ask = `Promise.all(['/', '/v1/status', '/metrics'].map(p => fetch('http://h2:8080' + p).then(r => r.text()))).then(a => console.log(a.join('')))`;
 		const shownToAll = await h1.run(['node', '-e', ask]);
 		t.true(shownToAll.includes('"health"') && shownToAll.includes('hekafs_'));
-		t.false(shownToAll.includes(secret));
+		t.false(shownToAll.includes(keyLine));
 
 		const first = (await statusOf(h2)).set!.servers[0]!;
 		const [firstHost, otherHost] = first.address === 'h1' ? [h1, h2] : [h2, h1];
