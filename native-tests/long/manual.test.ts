@@ -2,7 +2,8 @@
 import {type ExecutionContext} from 'ava';
 import {newAdmins, type Admin} from '../support/admin.ts';
 import {SENTINELS} from '../support/cluster.ts';
-import {compareAll, compareBelow, follow} from '../support/follow.ts';
+import {commandsOf} from '../support/documented.ts';
+import {compare, compareAll, compareBelow, follow} from '../support/follow.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const OPERATING = 'docs/OPERATING.md';
@@ -67,9 +68,34 @@ const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 	await until(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
 };
 
+/** Joins h3 through h1. */
+const joinH3 = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
+	const commands = commandsOf(OPERATING).filter(({heading}) => heading === 'Adding a node');
+	t.true(commands.length > 0);
+	await compare(t, commands, name => (name === 'h3' ? h3 : h1));
+};
+
+/** The config server h3 loses its key, then its keyring, then returns to a revoked key; each time it joins again. */
+const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void> => {
+	const recoverFrom = async (damage: string): Promise<void> => {
+		await bash(t, h3, `${STOP}; cd /var/lib/hekafs && ${damage} && cd / && hekafsd --daemonize`);
+		await until(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
+		await joinH3(t, h1, h3);
+		for (const admin of [h3, h1]) await until(t, admin, `test -e ${SENTINELS}/healthy`);
+	};
+	await recoverFrom('rm node.pem');
+	await recoverFrom('rm keyring.json');
+	await bash(t, h3, 'cp -p /var/lib/hekafs/{node.pem,keyring.json} ~');
+	await follow(t, h3, OPERATING, 'Rotating a key');
+	await recoverFrom('mv ~/node.pem ~/keyring.json .');
+};
+
 /** Servers leave, die, come back; in the end h2 serves alone. */
 const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admin): Promise<void> => {
 	await follow(t, h3, OPERATING, 'Removing a server');
+	t.regex(await follow(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
+	await until(t, h3, `grep -q not-joined ${SENTINELS}/reason`);
+	await joinH3(t, h1, h3);
 	await follow(t, h3, OPERATING, 'Adding a server');
 	await until(t, h1, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h3, STOP);
@@ -91,6 +117,11 @@ const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> 
 		'hfs_config serve --found': 'hekafsd --daemonize; hfs_config serve --found',
 	});
 	t.is(await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid'), before);
+	// The other nodes stay members, and need no token.
+	await bash(t, h3, 'mv /var/lib/hekafs/state.json{,.old} && hekafsd --daemonize');
+	await until(t, h3, `test -e ${SENTINELS}/writable`);
+	t.is(await bash(t, h3, 'cat /etc/hekafs/tenants/acme/uid'), before);
+	await bash(t, h2, 'hfs_config remove h1');
 	await bash(t, h2, 'rm -r /etc/hekafs/*; mkdir /srv/old-config; echo kept > /srv/old-config/a.conf');
 	await follow(t, h2, MIGRATING, '1. Gather one good copy');
 	await follow(t, h2, MIGRATING, '2. Fill the empty filesystem with it');
@@ -107,6 +138,7 @@ nativeTest(
 		try {
 			await compareAll(t, admins, 'docs/TOUR.md');
 			await look(t, h1);
+			await loseKeys(t, h1, h3);
 			await changeServers(t, h1, h2, h3);
 			await rescue(t, h2, h3);
 		} catch (error) {

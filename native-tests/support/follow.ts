@@ -1,5 +1,6 @@
 /** Does what a document says, as its reader would, and compares what comes of it with what the document shows. */
 import {type ExecutionContext} from 'ava';
+import {TOKEN_PATTERN} from '../../src/membership/join-token.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {type Admin, type Admins} from './admin.ts';
 import {commandsOf, missingLine, type DocumentedCommand} from './documented.ts';
@@ -46,7 +47,8 @@ export const follow = async (
 };
 
 /**
- * Runs commands with what a document shows as their output. One that shows none must succeed.
+ * Runs commands with what a document shows as their output. One that shows none must succeed. The word `TOKEN` in a command stands for
+ * the last join token that an earlier command printed.
  * @param on the admin who sits at the host that the prompt names
  */
 export const compare = async (
@@ -55,8 +57,10 @@ export const compare = async (
 	on: (host: string | null) => Admin,
 ): Promise<void> => {
 	const wrong: string[] = [];
+	let token = 'TOKEN';
 	for (const {host, command, shown} of commands) {
-		const {exitCode, stdout, stderr} = await on(host).bash(command);
+		const {exitCode, stdout, stderr} = await on(host).bash(command.replace(/\bTOKEN\b/, token));
+		token = stdout.match(TOKEN_PATTERN)?.[0] ?? token;
 		const said = `${host ?? ''}# ${command}\n${stdout}${stderr}exit code ${String(exitCode)}`;
 		if (process.env['HEKAFS_SAID'] !== undefined) t.log(said);
 		const missing = missingLine(shown, stdout + stderr);
