@@ -2,7 +2,7 @@
 - name: Ask hekafsd
   ansible.builtin.command: hfs_config status --json
   register: hekafs_answer
-  until: hekafs_answer.rc in [0, 3, 4] and (hekafs_answer.stdout | from_json).verdict != 'unknown'
+  until: hekafs_answer.rc in [0, 3, 4] and 'starting' not in (hekafs_answer.stdout | from_json).reasons | map(attribute='code')
   retries: 15
   delay: 2
   changed_when: false
