@@ -17,7 +17,8 @@ nativeTest(
 		const shown = await h2.exec(['sh', '-c', terminal], {env: {TERM: 'xterm'}});
 		t.is(shown.exitCode, 0, shown.stdout);
 		t.regex(shown.stdout, /\[[#-]+\] 1 of \d+ /, 'a bar over the steps');
-		t.regex(shown.stdout, /\[#[#-]+\] \d+ done, \d+ pending, \d+\/s filling the new/);
+		// On a busy machine, the brick may be full before the first count, and the bar then stays empty.
+		t.regex(shown.stdout, /\[[#-]+\] \d+ done, \d+ pending, \d+\/s filling the new/);
 		// It returned only when the new server held everything.
 		await cluster.untilIdentical([h1, h2], 5000);
 
