@@ -57,7 +57,7 @@ export class CrashLab implements AsyncDisposable {
 	async learnPlans(): Promise<Plans> {
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
 		const logOf = (host: Host): string => this.cluster.daemon(host).output();
-		await config(h1, 'serve');
+		await this.cluster.bootstrap();
 		const found = stepsInLog(logOf(h1));
 		await config(h1, 'init');
 		await untilSentinel(h2, 'healthy', true);
@@ -77,7 +77,7 @@ export class CrashLab implements AsyncDisposable {
 		}
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
 		if ((await lookAt(h1)).set === null) {
-			await config(h1, 'serve');
+			await this.cluster.bootstrap();
 			await config(h1, 'init');
 			await untilSentinel(h2, 'healthy', true);
 		}
@@ -107,8 +107,8 @@ export class CrashLab implements AsyncDisposable {
 		return (await Promise.all(texts)).join('\n');
 	}
 
-	async statuses(): Promise<Status[]> {
-		return Promise.all(this.hosts.map(lookAt));
+	async statuses(hosts = this.hosts): Promise<Status[]> {
+		return Promise.all(hosts.map(lookAt));
 	}
 
 	async killDaemon(host: Host): Promise<void> {

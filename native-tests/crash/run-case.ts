@@ -1,6 +1,6 @@
 /** One crash: begins a change, stops it at its step, breaks something, lets everything come up again, and looks what became of it. */
 import {existsSync} from 'node:fs';
-import {brickContent, config, ROOT, type Status} from '../support/cluster.ts';
+import {brickContent, config, joinAll, ROOT, type Status} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
 import {type Host} from '../support/lab-host.ts';
 import {crashWriterPath} from '../support/programs.ts';
@@ -128,11 +128,18 @@ const isSettled = (statuses: readonly Status[], founding: boolean, wanted: Wante
 	return set !== undefined && statuses.every(isWell);
 };
 
-const settle = async (lab: CrashLab, founding: boolean, wanted: Wanted, untilMs: number): Promise<void> => {
+/** @param hosts The members. Nodes that have not joined know no server set. */
+const settle = async (
+	lab: CrashLab,
+	hosts: readonly Host[],
+	founding: boolean,
+	wanted: Wanted,
+	untilMs: number,
+): Promise<void> => {
 	let last: readonly Status[] = [];
 	await waitFor(
 		async () => {
-			last = await lab.statuses();
+			last = await lab.statuses(hosts);
 			return isSettled(last, founding, wanted);
 		},
 		{deadlineMs: Math.max(0, untilMs - performance.now()), intervalMs: 200, what: 'one set everywhere'},
@@ -214,14 +221,19 @@ export const runCase = async (
 	const problems: string[] = [];
 	const note = (error: unknown): void => void problems.push((error as Error).message);
 	const untilMs = upAgainMs + settleLimitMs;
-	await settle(lab, founding, 'writable', untilMs).catch(note);
+	const members = founding ? [acting] : lab.hosts;
+	await settle(lab, members, founding, 'writable', untilMs).catch(note);
 	// While they write, a heal may be pending at any moment.
 	await stopWriters(writers);
-	if (problems.length === 0) await settle(lab, founding, 'healthy', untilMs).catch(note);
+	if (problems.length === 0) await settle(lab, members, founding, 'healthy', untilMs).catch(note);
 	const settledMs = Math.round(performance.now() - upAgainMs);
 	await command;
-	const set = commonSet(await lab.statuses());
+	const set = commonSet(await lab.statuses(members));
 	if (founding && set === null) await config(acting, 'serve');
+	if (founding) {
+		await joinAll(acting, lab.hosts.slice(1));
+		await settle(lab, lab.hosts, false, 'healthy', performance.now() + settleLimitMs).catch(note);
+	}
 	if (problems.length === 0) problems.push(...(await checkBricks(lab, settleLimitMs / 4)));
 	const {acknowledged, broken} = await checkWriters(lab, writers);
 	problems.push(...broken.slice(0, 5));
