@@ -148,6 +148,9 @@ const suggestion = (name: string, candidates: readonly string[]): string => {
 	return nearest === undefined ? '' : `; did you mean ${nearest}?`;
 };
 
+const TLS_REMOVED =
+	"the setting 'tls' was removed in version 0.3: TLS is always on, with keys that hekafsd generates. Delete this line.";
+
 /** Entries of the file by option. Problems are added to the list. */
 const fromFile = (
 	program: Command,
@@ -161,7 +164,9 @@ const fromFile = (
 	return read.entries.flatMap(({key, value, line}): GivenSetting[] => {
 		const option = options.get(key);
 		if (option !== undefined) return [{option, text: value, origin: `${file}:${line}`, source: 'config'}];
-		problems.push(`${file}:${line}: unknown key '${key}'${suggestion(key, [...options.keys()])}`);
+		const problem =
+			key === 'tls' ? TLS_REMOVED : `unknown key '${key}'${suggestion(key, [...options.keys()])}`;
+		problems.push(`${file}:${line}: ${problem}`);
 		return [];
 	});
 };

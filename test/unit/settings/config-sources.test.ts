@@ -77,6 +77,7 @@ test('every setting with a value can stand in the file, and none is without an o
 const wrong: ReadonlyArray<readonly [text: string, environment: NodeJS.ProcessEnv, message: RegExp]> = [
 	['write-wiat = 5', {}, /:1: unknown key 'write-wiat'; did you mean write-wait\?/],
 	['\nmountpiont = /x', {}, /:2: unknown key 'mountpiont'; did you mean mountpoint\?/],
+	['tls = /etc/hekafs.tls', {}, /:1: the setting 'tls' was removed in version 0\.3: .* Delete this line\./],
 	['foreground = yes', {}, /:1: unknown key 'foreground'/],
 	['config = /x', {}, /:1: unknown key 'config'/],
 	['workers = 1000', {}, /:1: workers '1000' is invalid: A whole number from 2 to 128/],
