@@ -209,7 +209,8 @@ export class Cluster implements AsyncDisposable {
 
 	/** Makes h1 the first config server, and joins all other hosts as clients. */
 	async bootstrap(): Promise<void> {
-		await config(this.host(1), 'serve');
+		// On a busy machine, a peer that has just started may miss the deadline for its answer, and plain `serve` would refuse.
+		await config(this.host(1), 'serve', '--found');
 		await joinAll(this.host(1), this.lab.hosts.slice(1));
 	}
 
