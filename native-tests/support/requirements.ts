@@ -3,6 +3,7 @@ import {execFileSync} from 'node:child_process';
 import {accessSync, constants, existsSync, readFileSync} from 'node:fs';
 import test, {type ImplementationFn} from 'ava';
 import {hasProgram} from './installed.ts';
+import {hasOldCommit, OLD_COMMIT} from './old-build.ts';
 import {otherGlusterPath} from './programs.ts';
 import {PATIENCE_MS} from './wait-for.ts';
 
@@ -57,6 +58,10 @@ const CHECKS = {
 	'other-gluster': {
 		missing: 'the other version of GlusterFS (./run-tests other-gluster fetches it)',
 		check: () => existsSync(otherGlusterPath),
+	},
+	'version-0.2': {
+		missing: `commit ${OLD_COMMIT.slice(0, 8)} (git, and a clone with its history)`,
+		check: hasOldCommit,
 	},
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},

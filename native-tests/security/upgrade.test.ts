@@ -1,0 +1,227 @@
+/** Upgrades real installations of version 0.2 with the package's postinst and the commands in docs/INSTALL.md. */
+import {createHash} from 'node:crypto';
+import {mkdtemp, rm} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {brickContent, ROOT, SENTINELS, type Status, untilSentinel} from '../support/cluster.ts';
+import {commandsOf, missingLine} from '../support/documented.ts';
+import {type Host} from '../support/lab-host.ts';
+import {Lab} from '../support/lab.ts';
+import {buildOldCommit} from '../support/old-build.ts';
+import {repositoryPath} from '../support/programs.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+const REQUIREMENTS = [...LAB, 'gluster', 'version-0.2'] as const;
+const JOIN_COMMANDS = /hfs_config token.*hfs_config join TOKEN/s;
+const HISTORY = 'hfs_config history app/app.conf';
+const LOG = 'hfs_config log --path app/app.conf';
+
+let building: Promise<string> | undefined;
+const oldBuild = async (): Promise<string> =>
+	(building ??= mkdtemp(join(tmpdir(), 'hekafs-0.2-')).then(async directory => {
+		await buildOldCommit(directory);
+		return directory;
+	}));
+test.after.always(async () => building && rm(await building, {recursive: true}));
+
+/** Runs a line of shell with the host's installed commands. @returns Standard output and standard error. */
+const sh = async (host: Host, line: string): Promise<string> =>
+	host.shell(`set -e; exec 2>&1; PATH=/usr/sbin:/usr/bin:$PATH; ${line}`);
+
+/** Replaces the programs at the paths that the Debian package uses. */
+const unpack = async (host: Host, build: string): Promise<void> => {
+	await host.shell(
+		`set -e
+		rm -rf /usr/lib/hekafs /usr/sbin/hekafsd /usr/bin/hfs_config
+		mkdir -p /usr/lib/hekafs/dist
+		cd /usr/lib/hekafs
+		cp -r "$1/dist/bin" dist/
+		cp "$1/package.json" .
+		ln -s "$1/node_modules" .
+		ln -s /bin/true etckeeper-ignore
+		wrap() { printf '#!/bin/sh\\nexec "%s" /usr/lib/hekafs/dist/bin/%s "$@"\\n' "$1" "$2" >"$3"; chmod 755 "$3"; }
+		wrap "$2" hekafsd.js /usr/sbin/hekafsd
+		wrap "$2" hfs-config.js /usr/bin/hfs_config`,
+		[build, process.execPath],
+	);
+};
+
+const startOldVersion = async (host: Host): Promise<void> => {
+	await host.shell(
+		'mkdir /run/upper /run/work && mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr',
+	);
+	await unpack(host, await oldBuild());
+	await sh(host, 'hekafsd --daemonize');
+};
+
+const postinst = async (host: Host): Promise<string> =>
+	sh(host, `sh '${repositoryPath}/packaging/debian/hekafs.postinst' configure 0.2.0`);
+
+/** The status file has the same fields in both versions, whose parsers reject each other's reports. */
+const statusOf = async (host: Host): Promise<Status & {version: string; copy: {complete: boolean} | null}> =>
+	JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Awaited<ReturnType<typeof statusOf>>;
+
+const untilReason = async (host: Host, code: string, text: RegExp): Promise<void> => {
+	await waitFor(
+		async () => {
+			const {reasons} = await statusOf(host);
+			if (reasons.some(reason => reason.code === code && text.test(`${reason.text} ${reason.remedy}`)))
+				return true;
+			throw new Error(JSON.stringify(reasons));
+		},
+		{what: `${host.name} reports ${code}`, intervalMs: 200},
+	);
+};
+
+/** Waits until the mirror on disk holds a file with this text. */
+const untilMirrored = async (host: Host, text: string): Promise<void> => {
+	await waitFor(
+		async () =>
+			(await host.exec(['grep', '-rqF', text, '/var/lib/hekafs/copy'])).exitCode === 0 &&
+			(await statusOf(host)).copy?.complete === true,
+		{what: `the mirror of ${host.name} has '${text}'`, intervalMs: 200},
+	);
+};
+
+/** The name of a content in the history: the first digits of its SHA-256. */
+const versionOf = (content: string): string =>
+	createHash('sha256').update(content).digest('hex').slice(0, 12);
+
+/** Writes the file, and waits until history and log have recorded that. */
+const writeVersion = async (host: Host, content: string): Promise<void> => {
+	await untilSentinel(host, 'healthy', true);
+	await host.writeFile(`${ROOT}/app/app.conf`, content);
+	await waitFor(
+		async () =>
+			(await sh(host, HISTORY)).includes(versionOf(content)) &&
+			new RegExp(` ${host.name} .* write `).test(await sh(host, LOG)),
+		{what: `${host.name} records its write`},
+	);
+};
+
+const daemonPid = async (host: Host): Promise<string> => host.readFile('/run/hekafs/hekafsd.pid');
+
+/** Bricks, private mounts and self-heal daemons. */
+const glusterPids = (host: Host): number[] => host.processes('--process-name').map(({pid}) => pid);
+
+/**
+ * Installs this build, and waits until no GlusterFS process of version 0.2 is left.
+ * @returns What postinst printed, and whether it reloaded hekafsd instead of restarting it.
+ */
+const upgrade = async (host: Host): Promise<{printed: string; reloaded: boolean}> => {
+	const [pid, clearText] = [await daemonPid(host), glusterPids(host)];
+	await unpack(host, repositoryPath);
+	const printed = await postinst(host);
+	await waitFor(() => !glusterPids(host).some(each => clearText.includes(each)), {
+		what: `the GlusterFS processes of version 0.2 end on ${host.name}`,
+	});
+	return {printed, reloaded: (await daemonPid(host)) === pid};
+};
+
+const assertReadOnly = async (t: ExecutionContext, host: Host): Promise<void> => {
+	t.is(await host.readFile(`${ROOT}/app/app.conf`), 'third version\n');
+	t.regex((await host.exec(['touch', `${ROOT}/refused`])).stderr, /Read-only file system/);
+};
+
+/** Names, types, modes, owners, link targets and contents of the test's files. */
+const treeOf = async (host: Host): Promise<string> =>
+	sh(
+		host,
+		`cd ${ROOT}/app; find . -printf '%y %m %U %G %p %l\\n' | sort; find . -type f -exec md5sum {} + | sort`,
+	);
+
+nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, history or log', async t => {
+	await using lab = await Lab.up(3, {glusterd: true});
+	const {hosts} = lab;
+	const [h1, h2, h3] = hosts as [Host, Host, Host];
+	await Promise.all(hosts.map(startOldVersion));
+	await sh(h1, 'hfs_config serve; hfs_config init');
+	for (const host of [h2, h3]) {
+		await untilSentinel(host, 'healthy', true);
+		await sh(host, 'hfs_config serve');
+	}
+	await sh(
+		h1,
+		`mkdir ${ROOT}/app; cd ${ROOT}/app; echo key >key; chmod 600 key; chown 7:8 key; ln -s key link`,
+	);
+	for (const [i, version] of ['first', 'second', 'third'].entries())
+		await writeVersion(hosts[i]!, `${version} version\n`);
+	for (const host of hosts) await untilMirrored(host, 'third version');
+	const [history, log] = [await sh(h3, HISTORY), await sh(h3, LOG)];
+	for (const {name} of hosts) t.regex(log, new RegExp(` ${name} .* write `));
+
+	// One node first: it is fenced off, and the majority of version 0.2 continues without it.
+	const first = await upgrade(h1);
+	t.true(first.reloaded);
+	t.regex(first.printed, JOIN_COMMANDS);
+	await untilReason(h1, 'not-joined', JOIN_COMMANDS);
+	await assertReadOnly(t, h1);
+	await untilReason(h2, 'server-down', /h1/);
+	await h2.writeFile(`${ROOT}/app/late.conf`, 'written without h1\n');
+	const tree = await treeOf(h2);
+
+	// A node with a keyring still does not talk to version 0.2.
+	await sh(h1, 'hfs_config token');
+	await untilReason(h1, 'peer-untrusted', /h2.* runs HekaFS 0\.2/);
+	await assertReadOnly(t, h1);
+
+	t.regex((await upgrade(h2)).printed, JOIN_COMMANDS);
+	await untilReason(h3, 'peer-unreachable', /format/);
+	await assertReadOnly(t, h3);
+	// Version 0.2 refuses a reload without a quorum. postinst would retry for a minute, and then restart it like this.
+	h3.signal(Number(await daemonPid(h3)), 'SIGTERM');
+	await waitFor(() => h3.processes('/usr/lib/hekafs/').length === 0, {what: 'hekafsd ends on h3'});
+	t.deepEqual(glusterPids(h3), []);
+	await unpack(h3, repositoryPath);
+	await sh(h3, 'hekafsd --daemonize');
+	await untilReason(h3, 'not-joined', JOIN_COMMANDS);
+	for (const host of [h2, h3]) await assertReadOnly(t, host);
+
+	const commands = commandsOf('docs/INSTALL.md').filter(({heading}) => heading === 'Upgrade from 0.2');
+	let token = '';
+	for (const {host, command, shown} of commands) {
+		const output = await sh(
+			hosts.find(({name}) => name === host)!,
+			command.replace('TOKEN', token),
+		);
+		t.is(missingLine(shown, output), null, `${command}\n${output}`);
+		if (command === 'hfs_config token') token = output.trim();
+	}
+
+	for (const host of hosts) {
+		await untilSentinel(host, 'healthy', true);
+		t.is(await treeOf(host), tree);
+		t.is(await sh(host, HISTORY), history);
+		t.is(await sh(host, LOG), log);
+		await host.writeFile(`${ROOT}/from-${host.name}`, 'written after the upgrade\n');
+	}
+	t.is(await sh(h2, `hfs_config show app/app.conf@${versionOf('first version\n')}`), 'first version\n');
+	await waitFor(async () => new Set(await Promise.all(hosts.map(brickContent))).size === 1, {
+		what: 'the bricks are identical',
+		intervalMs: 500,
+	});
+});
+
+nativeTest(
+	REQUIREMENTS,
+	'a single server upgrades from 0.2 without a command, once `tls` is deleted from its settings',
+	async t => {
+		await using lab = await Lab.up(1, {glusterd: true});
+		const host = lab.host(1);
+		await host.writeFile('/etc/hekafs.conf', '');
+		await startOldVersion(host);
+		await sh(host, `hfs_config serve; hfs_config init; echo before >${ROOT}/app.conf`);
+
+		await host.writeFile('/etc/hekafs.conf', 'tls = /etc/hekafs.tls\n');
+		await unpack(host, repositoryPath);
+		t.regex(await postinst(host), /hekafs\.conf:1: the setting 'tls' was removed .* Delete this line/);
+		t.is((await statusOf(host)).version, '0.2.0');
+
+		await host.writeFile('/etc/hekafs.conf', '');
+		t.deepEqual(await upgrade(host), {printed: '', reloaded: true});
+		await untilSentinel(host, 'healthy', true);
+		t.is(await sh(host, `echo after >>${ROOT}/app.conf; cat ${ROOT}/app.conf`), 'before\nafter\n');
+	},
+);

@@ -1,0 +1,20 @@
+/** Builds the last commit of version 0.2 from the clone's history. */
+import {spawnSync} from 'node:child_process';
+import {repositoryPath} from './programs.ts';
+import {runOrThrow} from './run-command.ts';
+
+export const OLD_COMMIT = '51b34f489cc415569558bbb80af086d0644f0eac';
+
+/** Under sudo the clone belongs to another user, and git refuses to read it by default (git-config(1), safe.directory). */
+const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
+
+export const hasOldCommit = (): boolean =>
+	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
+
+/** @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's `node_modules`. */
+export const buildOldCommit = async (directory: string): Promise<void> => {
+	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, OLD_COMMIT]);
+	const build =
+		'cd "$1" && tar -xf source.tar && ln -s "$2/node_modules" . && node_modules/.bin/tsc --noCheck && scripts/bundle.sh';
+	await runOrThrow([], ['sh', '-c', build, 'sh', directory, repositoryPath]);
+};
