@@ -1,32 +1,54 @@
 /** What is tried: each step of each change, each kind of crash, before the step. Pure. */
 
 /** The changes of the server set, in terms of hosts: h3 joins {h1,h2} or leaves {h1,h2,h3}; h1 founds. */
-export const CHANGES = ['found', 'join', 'retire'] as const;
+export const SET_CHANGES = ['found', 'join', 'retire'] as const;
+type SetChange = (typeof SET_CHANGES)[number];
+
+/** The changes of the keyring: h3 joins the cluster with a token of h1; h1 removes the server h3; the server h2 rotates its key. */
+const KEY_CHANGES = ['join-cluster', 'remove', 'rotate-key'] as const;
+export type KeyChange = (typeof KEY_CHANGES)[number];
+
+export const CHANGES = [...SET_CHANGES, ...KEY_CHANGES] as const;
 export type ChangeName = (typeof CHANGES)[number];
 
-export const FAULTS = {
+export const isKeyChange = (change: ChangeName): change is KeyChange =>
+	KEY_CHANGES.some(each => each === change);
+
+/** The pause points in src/trust/, in the order in which each command reaches them. */
+export const KEY_POINTS: Readonly<Record<KeyChange, readonly string[]>> = {
+	'join-cluster': ['admit:committed', 'join:admitted', 'join:prepared', 'join:installed'],
+	remove: ['remove:retired', 'remove:committed'],
+	'rotate-key': ['rotate:added', 'rotate:distributed', 'rotate:switched', 'rotate:revoked'],
+};
+
+const SET_FAULTS = {
 	'kill-acting': 'kill -9 of the acting hekafsd',
 	'kill-other': "kill -9 of another server's hekafsd",
 	'kill-brick': 'kill -9 of a brick',
 	'power-off-acting': 'power-off of the acting node',
 	'power-off-other': 'power-off of another server',
 } as const;
+const ISSUER_FAULTS = {
+	'kill-issuer': "kill -9 of the token issuer's hekafsd",
+	'power-off-issuer': 'power-off of the token issuer',
+} as const;
+export const FAULTS = {...SET_FAULTS, ...ISSUER_FAULTS} as const;
 export type Fault = keyof typeof FAULTS;
 
 /** The kinds of a plan's steps, in order, as the acting hekafsd logged them. */
-export type Plans = Readonly<Record<ChangeName, readonly string[]>>;
+export type Plans = Readonly<Record<SetChange, readonly string[]>>;
 
 export interface Case {
 	readonly change: ChangeName;
 	/** The step before which the crash comes, from 1; one more than there are steps: after the last. */
 	readonly point: number;
-	/** What the plan calls that step. */
+	/** What the plan calls that step; for a change of the keyring, the pause point. */
 	readonly step: string;
 	readonly fault: Fault;
 }
 
 export const caseName = ({change, point, step, fault}: Case): string =>
-	`${change}, before step ${point} (${step}): ${FAULTS[fault]}`;
+	`${change}, ${isKeyChange(change) ? `at ${step}` : `before step ${point} (${step})`}: ${FAULTS[fault]}`;
 
 /** The places of a plan. After step N is before step N+1, nothing lies between them; the last one is after all steps. */
 const pointsOf = (steps: readonly string[]): ReadonlyArray<readonly [number, string]> => [
@@ -34,11 +56,18 @@ const pointsOf = (steps: readonly string[]): ReadonlyArray<readonly [number, str
 	[steps.length + 1, 'end'],
 ];
 
-/** Every case there is. */
+/** Every crash during a change of the keyring. */
+export const KEY_CASES: readonly Case[] = KEY_CHANGES.flatMap(change => {
+	const faults: Fault[] = ['kill-acting', 'power-off-acting'];
+	if (change === 'join-cluster') faults.push(...(Object.keys(ISSUER_FAULTS) as Fault[]));
+	return KEY_POINTS[change].flatMap((step, i) => faults.map(fault => ({change, point: i + 1, step, fault})));
+});
+
+/** Every crash during a change of the server set. */
 export const enumerate = (plans: Plans): readonly Case[] =>
-	CHANGES.flatMap(change =>
+	SET_CHANGES.flatMap(change =>
 		pointsOf(plans[change]).flatMap(([point, step]) =>
-			(Object.keys(FAULTS) as Fault[]).map(fault => ({change, point, step, fault})),
+			(Object.keys(SET_FAULTS) as Fault[]).map(fault => ({change, point, step, fault})),
 		),
 	);
 

@@ -1,8 +1,11 @@
 /** Three hosts on which one crash after another is tried; between two of them the server set is put back. */
-import {Cluster, config, ROOT, SENTINELS, untilSentinel, type Status} from '../support/cluster.ts';
+import {join as joinPath} from 'node:path';
+import {type Credentials, readCredentials} from '../../src/keys/key-store.ts';
+import {Cluster, config, joinAll, ROOT, SENTINELS, untilSentinel, type Status} from '../support/cluster.ts';
+import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type ChangeName, type Plans, stepsInLog} from './cases.ts';
+import {type Case, type ChangeName, type Plans, stepsInLog} from './cases.ts';
 
 /** On each host; see src/pause-point.ts. */
 export const PAUSE_DIRECTORY = '/run/pause';
@@ -20,6 +23,10 @@ export const commonSet = (statuses: readonly Status[]): Status['set'] | undefine
 /** A `hfs_config` for each look would keep the machine busy; this file is what it would say. */
 const lookAt = async (host: Host): Promise<Status> =>
 	JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Status;
+
+/** The key and the keyring on a host's disk. Its hekafsd must have started once. */
+export const credentialsOf = (host: Host): Credentials =>
+	readCredentials(joinPath(host.directory, 'var/lib/hekafs'))!;
 
 /** What a brick blames others for, as attributes in hexadecimal. */
 const BLAMES = `cd /var/lib/hekafs/bricks || exit 0
@@ -70,7 +77,7 @@ export class CrashLab implements AsyncDisposable {
 	}
 
 	/** Brings the cluster into the state before a change, by undisturbed changes. */
-	async prepareFor(change: ChangeName): Promise<void> {
+	async prepareFor({change, step}: Case): Promise<void> {
 		if (change === 'found') {
 			await this.#forgetEverything();
 			return;
@@ -82,18 +89,27 @@ export class CrashLab implements AsyncDisposable {
 			await untilSentinel(h2, 'healthy', true);
 		}
 		if (!(await lookAt(h2)).serving) await config(h2, 'serve');
+		if (change === 'join-cluster') {
+			await this.#resetThirdHost();
+			// Only a node that has bootstrapped its own filesystem does anything before this point: it archives its brick.
+			if (step === 'join:prepared') await config(h3, 'serve', '--found');
+			for (const host of [h1, h2]) await untilSentinel(host, 'healthy', true);
+			return;
+		}
+		if (!this.#hasJoined(h3)) await joinAll(h1, [h3]);
 		await untilSentinel(h3, 'healthy', true);
 		const isServing = (await lookAt(h3)).serving;
 		if (change === 'join' && isServing) await config(h3, 'retire');
-		if (change === 'retire' && !isServing) await config(h3, 'serve');
+		if (change !== 'join' && !isServing) await config(h3, 'serve');
 		for (const host of this.hosts) await untilSentinel(host, 'healthy', true);
 	}
 
-	/** The change for which nothing has to be put back first. */
-	async readyFor(): Promise<ChangeName> {
-		const set = commonSet(await this.statuses());
-		if (set == null) return 'found';
-		return set.servers.length === 2 ? 'join' : 'retire';
+	/** The changes that need the least preparation now. */
+	async readyFor(): Promise<readonly ChangeName[]> {
+		const {set} = await lookAt(this.host(1));
+		if (set === null) return ['found'];
+		if (!this.#hasJoined(this.host(3))) return ['join-cluster'];
+		return set.servers.length === 2 ? ['join', 'join-cluster'] : ['retire', 'remove', 'rotate-key'];
 	}
 
 	/** For who looks into a failure: the decisions that each hekafsd has logged lately, and what its brick blames others for. */
@@ -134,6 +150,20 @@ export class CrashLab implements AsyncDisposable {
 
 	async [Symbol.asyncDispose](): Promise<void> {
 		await this.cluster[Symbol.asyncDispose]();
+	}
+
+	#hasJoined(host: Host): boolean {
+		const {keyring} = credentialsOf(this.host(1));
+		return keyring.ownerOf(credentialsOf(host).key.fingerprint) !== undefined;
+	}
+
+	/** Makes h3 a freshly installed peer. */
+	async #resetThirdHost(): Promise<void> {
+		const h3 = this.host(3);
+		if (this.#hasJoined(h3)) await config(this.host(1), 'remove', h3.name);
+		await stopHekafsd(this.cluster.daemon(h3));
+		await h3.shell('rm -rf /var/lib/hekafs/*');
+		await this.startDaemon(h3);
 	}
 
 	/** No config filesystem, as on the first day. */

@@ -1,12 +1,15 @@
 /** A sample of `npm run test:crash` that fits the tests' time, and its pure parts. HEKAFS_CRASH_SEED takes another sample. */
+import {readdirSync, readFileSync} from 'node:fs';
+import {join} from 'node:path';
 import test from 'ava';
+import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
-import {type Case, caseName, enumerate, shuffled, stepsInLog} from './cases.ts';
+import {type Case, caseName, enumerate, KEY_CASES, KEY_POINTS, shuffled, stepsInLog} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
 import {brokenPromises, readLedger} from './ledger.ts';
 import {reliabilityText} from './reliability.ts';
 import {summarise} from './results.ts';
-import {resultLine, runSeries} from './series.ts';
+import {resultLine, runSeries, type SeriesOptions} from './series.ts';
 
 /** Always the same sample, so that a change of ours is to blame when it fails; all cases are tried by `npm run test:crash`. */
 const SEED = 642_361;
@@ -15,11 +18,14 @@ const SAMPLE_MS = 20_000;
 /** `npm run test:crash` has the bar; here other tests take the processors, and what is asked is whether it heals at all. */
 const SETTLE_LIMIT_MS = 300_000;
 
+/** One case for each command: the point at which only the crashed node holds the latest change. */
+const KEY_SAMPLE = new Set(['rotate:switched', 'remove:committed', 'admit:committed']);
+
 test.beforeEach(t => t.timeout(1_200_000));
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'killed and powered off around steps of joins and retirements: one set, nothing lost, bricks identical',
+	'killed and powered off while the server set or the keyring changes: one set, one keyring, nothing lost, bricks identical',
 	async t => {
 		const seed = Number(process.env['HEKAFS_CRASH_SEED'] ?? SEED);
 		t.log(`HEKAFS_CRASH_SEED=${seed}`);
@@ -27,19 +33,29 @@ nativeTest(
 		const all = enumerate(await lab.learnPlans());
 		// Founding is tried by the whole enumeration: putting everything back takes longer than the sample has.
 		const cases = shuffled(all, seed).filter(one => one.change !== 'found');
-		const results = await runSeries(lab, {
-			left: [...cases],
-			untilMs: performance.now() + SAMPLE_MS,
-			atLeast: 2,
+		const common: Pick<SeriesOptions, 'settleLimitMs' | 'seed' | 'onResult'> = {
 			settleLimitMs: SETTLE_LIMIT_MS,
 			seed,
 			onResult: (result, evidence) => t.log(`${evidence}\n${resultLine(result)}`.trim()),
+		};
+		const results = await runSeries(lab, {
+			...common,
+			left: [...cases],
+			untilMs: performance.now() + SAMPLE_MS,
+			atLeast: 2,
 		});
 		t.deepEqual(
 			results.filter(result => !result.ok).map(resultLine),
 			[],
 			`HEKAFS_CRASH_SEED=${seed}; of ${all.length} cases ${results.length} were tried`,
 		);
+		const left = KEY_CASES.filter(
+			({change, step, fault}) =>
+				KEY_SAMPLE.has(step) && fault === (change === 'join-cluster' ? 'kill-issuer' : 'kill-acting'),
+		);
+		const keyResults = await runSeries(lab, {...common, left, untilMs: Infinity});
+		t.deepEqual(keyResults.filter(result => !result.ok).map(resultLine), []);
+		t.is(keyResults.length, KEY_SAMPLE.size);
 	},
 );
 
@@ -51,6 +67,32 @@ test('every place of every plan is tried with every fault, the place after the l
 	t.is(all.filter(one => one.change === 'join' && one.step === 'end' && one.point === 3).length, 5);
 	// A new step is covered by being there.
 	t.is(enumerate({...plans, found: ['a', 'new']}).filter(one => one.step === 'new').length, 5);
+});
+
+test('the keyring cases cover every pause point in src/trust', t => {
+	const directory = join(repositoryPath, 'src/trust');
+	const sources = readdirSync(directory).map(name => readFileSync(join(directory, name), 'utf8'));
+	const points = [...sources.join('').matchAll(/atStep\?\.\('(.*?)'\)/g)].map(([, point]) => point!);
+	t.deepEqual(Object.values(KEY_POINTS).flat().toSorted(), points.toSorted());
+});
+
+test('a run of keyring cases leaves the table of the server set as it is', t => {
+	const setTable = '<!-- begin: written by npm run test:crash -->\nold\n<!-- end -->\n';
+	const result = {
+		tried: KEY_CASES[0]!,
+		ok: true,
+		problem: '',
+		settledMs: 1000,
+		became: 'the old keyring',
+		acknowledged: 10,
+		at: '2026-01-02T03:00:05.000Z',
+	} as const;
+	const text = reliabilityText(
+		`${setTable}<!-- begin: keyring, written by npm run test:crash -->\n<!-- end -->\n`,
+		{all: [...enumerate(plans), ...KEY_CASES], results: [result], mended: []},
+	);
+	t.true(text.startsWith(setTable));
+	t.true(text.includes('| join-cluster | 16 | 1 | 1 | 0 | 1 | 1.0 s | 1.0 s |'));
 });
 
 test('a seed gives the same order again, another one another', t => {

@@ -1,25 +1,25 @@
 /**
- * `npm run test:crash -- [options]`: kills and powers off around every step of every change of the server set, and writes
- * what became of it to docs/RELIABILITY.md. Needs root, GlusterFS and namespaces, as the native tests do.
+ * `npm run test:crash -- [options]`: kills and powers off around every step of every change of the server set or the keyring,
+ * and writes what became of it to docs/RELIABILITY.md. Needs root, GlusterFS and namespaces, as the native tests do.
  */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {parseArgs} from 'node:util';
 import {repositoryPath} from '../support/programs.ts';
-import {type Case, caseName, CHANGES, enumerate, shuffled} from './cases.ts';
+import {type Case, caseName, CHANGES, enumerate, KEY_CASES, SET_CHANGES, shuffled} from './cases.ts';
 import {CrashLab} from './crash-lab.ts';
 import {reliabilityText} from './reliability.ts';
 import {ResultFile, summarise} from './results.ts';
 import {resultLine, runSeries} from './series.ts';
 
-const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--seed N] [--minutes N] [--only found|join|retire] [--step KIND] [--fault NAME] [--no-report]
+const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
 
   --continue    leave out what was right in earlier runs, and report all of them together
   --labs N      clusters at once; most of a case is waiting (default: 2)
   --seed N      order of the cases and choice of victims (default: a random one, which is printed)
   --minutes N   begin no case after so many minutes (default: until all are done)
-  --only, --step, --fault   only these cases
+  --only, --step, --fault   only these cases; the changes are ${CHANGES.join(', ')}
   --no-report   leave docs/RELIABILITY.md as it is
 `;
 const RESULTS = join(repositoryPath, 'crash-results.jsonl');
@@ -38,8 +38,9 @@ const {values} = parseArgs({
 	},
 });
 
+const wantedChanges: readonly string[] = values.only?.split(',') ?? CHANGES;
 const isWanted = ({change, step, fault}: Case): boolean =>
-	(values.only ?? change) === change && (values.step ?? step) === step && (values.fault ?? fault) === fault;
+	wantedChanges.includes(change) && (values.step ?? step) === step && (values.fault ?? fault) === fault;
 
 const say = (text: string): void => void process.stdout.write(`${text}\n`);
 
@@ -67,7 +68,8 @@ const tryAll = async (seed: number, untilMs: number): Promise<number> => {
 	let first: CrashLab | undefined = await CrashLab.up();
 	let all: readonly Case[];
 	try {
-		all = enumerate(await first.learnPlans());
+		const needsPlans = SET_CHANGES.some(change => wantedChanges.includes(change));
+		all = [...(needsPlans ? enumerate(await first.learnPlans()) : []), ...KEY_CASES];
 	} catch (error) {
 		await first[Symbol.asyncDispose]();
 		throw error;
@@ -113,7 +115,7 @@ const main = async (): Promise<number> => {
 		process.stderr.write('npm run test:crash needs root: it makes namespaces and mounts\n');
 		return 7;
 	}
-	if (values.only !== undefined && !CHANGES.some(change => change === values.only)) {
+	if (!wantedChanges.every(wanted => CHANGES.some(change => change === wanted))) {
 		process.stderr.write(USAGE);
 		return 2;
 	}

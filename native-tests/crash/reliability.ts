@@ -1,6 +1,6 @@
 /** The part of docs/RELIABILITY.md that `npm run test:crash` writes. Pure. */
 import {withGenerated} from '../support/generated-part.ts';
-import {type Case, caseName, CHANGES, FAULTS} from './cases.ts';
+import {type Case, caseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
 import {type Dated} from './results.ts';
 import {type Result} from './run-case.ts';
 
@@ -13,7 +13,10 @@ export interface Run {
 	readonly mended: readonly Dated[];
 }
 
-const BEGIN = '<!-- begin: written by npm run test:crash -->';
+const TABLES = [
+	{subject: 'set', begin: '<!-- begin: written by npm run test:crash -->'},
+	{subject: 'keyring', begin: '<!-- begin: keyring, written by npm run test:crash -->'},
+] as const;
 const END = '<!-- end -->';
 
 const seconds = (ms: number): string => (ms / 1000).toFixed(1);
@@ -33,8 +36,8 @@ const row = (title: string, all: readonly Case[], results: readonly Result[]): s
 		all.length,
 		results.length,
 		results.filter(result => result.ok).length,
-		struck.filter(result => result.became === 'the new set').length,
-		struck.filter(result => result.became === 'the old set').length,
+		struck.filter(result => result.became.startsWith('the new')).length,
+		struck.filter(result => result.became.startsWith('the old')).length,
 		`${seconds(quantile(times, 0.5))} s`,
 		`${seconds(times.at(-1) ?? 0)} s`,
 	];
@@ -52,34 +55,42 @@ const listed = (title: string, results: readonly Dated[]): readonly string[] =>
 				...results.map(({tried, problem}) => `- ${caseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`),
 			];
 
-const section = ({all, results, mended}: Run): string => {
+const section = ({all, results, mended}: Run, subject: string): string => {
 	const failed = results.filter(result => !result.ok);
 	const acknowledged = results.reduce((sum, result) => sum + result.acknowledged, 0);
 	const times = results.map(({at}) => at.slice(0, 16).replace('T', ' ')).toSorted();
 	return [
 		`${times[0] ?? 'never'} to ${times.at(-1) ?? 'never'} (UTC): ${results.length} of ${all.length} cases tried, ${results.length - failed.length} as they should be, ${failed.length} not; ${acknowledged} acknowledged operations of the writers looked for afterwards.`,
 		'',
-		'| | cases | tried | right | new set | old set | settled, median | longest |',
+		`| | cases | tried | right | new ${subject} | old ${subject} | settled, median | longest |`,
 		'|---|---|---|---|---|---|---|---|',
-		...CHANGES.map(change =>
+		...CHANGES.filter(change => all.some(one => one.change === change)).map(change =>
 			row(
 				change,
 				all.filter(one => one.change === change),
 				results.filter(result => result.tried.change === change),
 			),
 		),
-		...Object.entries(FAULTS).map(([fault, title]) =>
-			row(
-				title,
-				all.filter(one => one.fault === fault),
-				results.filter(result => result.tried.fault === fault),
+		...Object.entries(FAULTS)
+			.filter(([fault]) => all.some(one => one.fault === fault))
+			.map(([fault, title]) =>
+				row(
+					title,
+					all.filter(one => one.fault === fault),
+					results.filter(result => result.tried.fault === fault),
+				),
 			),
-		),
 		...listed('Failed:', failed),
 		...listed('Failed at first, and were right later:', mended),
 	].join('\n');
 };
 
-/** @returns the document with its generated part replaced */
+/** @returns The document with its generated tables replaced. A table stays as it is if none of its cases was run. */
 export const reliabilityText = (document: string, run: Run): string =>
-	withGenerated(document, BEGIN, END, section(run));
+	TABLES.reduce((text, {subject, begin}) => {
+		const belongs = ({change}: Case): boolean => isKeyChange(change) === (subject === 'keyring');
+		const results = run.results.filter(({tried}) => belongs(tried));
+		if (results.length === 0) return text;
+		const mended = run.mended.filter(({tried}) => belongs(tried));
+		return withGenerated(text, begin, END, section({all: run.all.filter(belongs), results, mended}, subject));
+	}, document);

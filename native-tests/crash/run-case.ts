@@ -6,7 +6,7 @@ import {type Host} from '../support/lab-host.ts';
 import {crashWriterPath} from '../support/programs.ts';
 import {type CommandResult} from '../support/run-command.ts';
 import {waitFor} from '../support/wait-for.ts';
-import {type Case} from './cases.ts';
+import {type Case, type Fault} from './cases.ts';
 import {commonSet, type CrashLab, linesOf, PAUSE_DIRECTORY} from './crash-lab.ts';
 import {brokenPromises, readLedger} from './ledger.ts';
 
@@ -17,12 +17,12 @@ export interface Result {
 	readonly problem: string;
 	/** From everything being up again until all was as it should be. */
 	readonly settledMs: number;
-	readonly became: 'the new set' | 'the old set' | 'nothing';
+	readonly became: 'the new set' | 'the old set' | 'the new keyring' | 'the old keyring' | 'nothing';
 	/** Operations of the writers that were acknowledged. */
 	readonly acknowledged: number;
 }
 
-const COMMAND_LIMIT_MS = 180_000;
+export const COMMAND_LIMIT_MS = 180_000;
 const STOP_FILE = '/run/stop-writing';
 const WRITERS = [1, 2] as const;
 
@@ -33,7 +33,7 @@ interface Writer {
 	readonly process: HostProcess;
 }
 
-const startWriters = async (lab: CrashLab, name: string): Promise<readonly Writer[]> => {
+export const startWriters = async (lab: CrashLab, name: string): Promise<readonly Writer[]> => {
 	await lab.host(1).shell(`mkdir ${ROOT}/${name} ${WRITERS.map(n => `${ROOT}/${name}/h${n}`).join(' ')}`);
 	return Promise.all(
 		WRITERS.map(async n => {
@@ -52,7 +52,7 @@ const startWriters = async (lab: CrashLab, name: string): Promise<readonly Write
 	);
 };
 
-const stopWriters = async (writers: readonly Writer[]): Promise<void> => {
+export const stopWriters = async (writers: readonly Writer[]): Promise<void> => {
 	await Promise.all(
 		writers.map(async ({host, process}) => {
 			await host.writeFile(STOP_FILE, '');
@@ -62,8 +62,8 @@ const stopWriters = async (writers: readonly Writer[]): Promise<void> => {
 };
 
 /** @returns acknowledged operations, and what was promised and not kept, as any node sees it */
-const checkWriters = async (
-	lab: CrashLab,
+export const checkWriters = async (
+	readers: readonly Host[],
 	writers: readonly Writer[],
 ): Promise<{acknowledged: number; broken: readonly string[]}> => {
 	let acknowledged = 0;
@@ -72,7 +72,7 @@ const checkWriters = async (
 		const promised = readLedger(await host.readFile(ledger));
 		acknowledged += promised.acknowledged;
 		await Promise.all(
-			lab.hosts.map(async reader => {
+			readers.map(async reader => {
 				for (const sentence of brokenPromises(promised, await linesOf(reader, directory)))
 					broken.push(`${sentence} (of ${host.name}, seen on ${reader.name})`);
 			}),
@@ -83,19 +83,25 @@ const checkWriters = async (
 
 const brickOf = (host: Host): number | undefined => host.processes('--process-name brick')[0]?.pid;
 
-/** Breaks something while the change stands still. @returns false when there was nothing to break */
-const strike = async (lab: CrashLab, {change, fault}: Case, acting: Host, pick: number): Promise<boolean> => {
+/**
+ * Injects the fault while the change is paused, lets the change continue, and restarts what was ended.
+ * @param other The victim of the faults that spare the acting node: another server, or the token's issuer.
+ * @returns False if there was nothing to break.
+ */
+export const strike = async (lab: CrashLab, fault: Fault, acting: Host, other: Host): Promise<boolean> => {
 	const others = lab.hosts.filter(host => host !== acting);
-	const other = change === 'found' ? others[0]! : others[pick % others.length]!;
 	const goOn = async (): Promise<void> => {
-		await acting.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
+		for (const host of [acting, other])
+			if (host.isOn()) await host.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
 	};
 	switch (fault) {
 		case 'kill-acting':
 			await lab.killDaemon(acting);
+			await goOn();
 			await lab.startDaemon(acting);
 			return true;
 		case 'kill-other':
+		case 'kill-issuer':
 			await lab.killDaemon(other);
 			await goOn();
 			await lab.startDaemon(other);
@@ -108,9 +114,10 @@ const strike = async (lab: CrashLab, {change, fault}: Case, acting: Host, pick: 
 			return true;
 		}
 		case 'power-off-acting':
-			await lab.powerCycle(acting, async () => Promise.resolve());
+			await lab.powerCycle(acting, goOn);
 			return true;
 		case 'power-off-other':
+		case 'power-off-issuer':
 			await lab.powerCycle(other, goOn);
 			return true;
 	}
@@ -129,7 +136,7 @@ const isSettled = (statuses: readonly Status[], founding: boolean, wanted: Wante
 };
 
 /** @param hosts The members. Nodes that have not joined know no server set. */
-const settle = async (
+export const settle = async (
 	lab: CrashLab,
 	hosts: readonly Host[],
 	founding: boolean,
@@ -153,14 +160,18 @@ const settle = async (
 };
 
 /** Markers are those of the set, and the bricks hold the same, on every server. */
-const checkBricks = async (lab: CrashLab, limitMs: number): Promise<readonly string[]> => {
-	const set = commonSet(await lab.statuses());
+export const checkBricks = async (
+	lab: CrashLab,
+	members: readonly Host[],
+	limitMs: number,
+): Promise<readonly string[]> => {
+	const set = commonSet(await lab.statuses(members));
 	if (set == null) return [];
 	const servers = lab.hosts.filter(host => set.servers.some(server => server.address === host.name));
 	const expected = set.servers.map(server => server.uuid).toSorted();
 	const broken: string[] = [];
 	await Promise.all(
-		lab.hosts.map(async host => {
+		members.map(async host => {
 			// A directory that was made and never started holds nothing; it may stay after a join that was undone.
 			const found = await host.shell('ls -d /var/lib/hekafs/bricks/*/.hekafs 2>/dev/null || true');
 			const bricks = found.split('\n').filter(Boolean);
@@ -187,7 +198,11 @@ const checkBricks = async (lab: CrashLab, limitMs: number): Promise<readonly str
 };
 
 /** Waits until the change stands still. One that ends before has failed: what it said is the error. */
-const untilPaused = async (acting: Host, at: string, command: Promise<CommandResult>): Promise<void> => {
+export const untilPaused = async (
+	acting: Host,
+	at: string,
+	command: Promise<CommandResult>,
+): Promise<void> => {
 	let ended: CommandResult | undefined;
 	void command.then(result => (ended = result));
 	// From outside: a process for each look would keep the machine busy. /run is no mount that could hang.
@@ -215,7 +230,8 @@ export const runCase = async (
 	await acting.writeFile(`${PAUSE_DIRECTORY}/at`, `${at}\n`);
 	const command = acting.hfs([tried.change === 'retire' ? 'retire' : 'serve'], {timeoutMs: COMMAND_LIMIT_MS});
 	await untilPaused(acting, at, command);
-	const struck = await strike(lab, tried, acting, pick);
+	const others = lab.hosts.filter(host => host !== acting);
+	const struck = await strike(lab, tried.fault, acting, others[founding ? 0 : pick % others.length]!);
 	if (!struck) await acting.run(['rm', '-f', `${PAUSE_DIRECTORY}/paused`]);
 	const upAgainMs = performance.now();
 	const problems: string[] = [];
@@ -234,8 +250,8 @@ export const runCase = async (
 		await joinAll(acting, lab.hosts.slice(1));
 		await settle(lab, lab.hosts, false, 'healthy', performance.now() + settleLimitMs).catch(note);
 	}
-	if (problems.length === 0) problems.push(...(await checkBricks(lab, settleLimitMs / 4)));
-	const {acknowledged, broken} = await checkWriters(lab, writers);
+	if (problems.length === 0) problems.push(...(await checkBricks(lab, lab.hosts, settleLimitMs / 4)));
+	const {acknowledged, broken} = await checkWriters(lab.hosts, writers);
 	problems.push(...broken.slice(0, 5));
 	if (writers.length > 0 && problems.length === 0)
 		await lab.host(1).run(['rm', '-rf', `${ROOT}/crash-${number}`]);

@@ -1,7 +1,8 @@
 /** Tries cases one after the other on one lab, in an order that needs few changes in between, until they or the time are over. */
-import {type Case, caseName, randomFrom} from './cases.ts';
+import {type Case, caseName, isKeyChange, randomFrom} from './cases.ts';
 import {type CrashLab} from './crash-lab.ts';
 import {type Result, runCase} from './run-case.ts';
+import {runKeyCase} from './run-key-case.ts';
 
 export interface SeriesOptions {
 	/** What is left to try, for all labs together: who takes a case takes it out. */
@@ -23,7 +24,7 @@ const takeNext = async (lab: CrashLab, left: Case[]): Promise<Case | undefined> 
 	const ready = await lab.readyFor();
 	const waiting = left.filter(one => one.change !== 'found');
 	const among = waiting.length > 0 ? waiting : left;
-	const next = among.find(one => one.change === ready) ?? among[0];
+	const next = among.find(one => ready.includes(one.change)) ?? among[0];
 	if (next !== undefined) left.splice(left.indexOf(next), 1);
 	return next;
 };
@@ -46,8 +47,11 @@ export const runSeries = async (
 		if (one === undefined) return results;
 		let result: Result;
 		try {
-			await lab.prepareFor(one.change);
-			result = await runCase(lab, one, results.length + 1, victimOf(one, seed), settleLimitMs);
+			await lab.prepareFor(one);
+			const {change} = one;
+			result = isKeyChange(change)
+				? await runKeyCase(lab, {...one, change}, settleLimitMs)
+				: await runCase(lab, one, results.length + 1, victimOf(one, seed), settleLimitMs);
 		} catch (error) {
 			const problem = error instanceof Error ? error.message : String(error);
 			result = {tried: one, ok: false, problem, settledMs: 0, became: 'nothing', acknowledged: 0};
