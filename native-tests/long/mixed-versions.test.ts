@@ -1,13 +1,23 @@
 /** Nodes get another version of GlusterFS one after the other, as docs/INSTALL.md says; the server set changes on the way. */
-import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
+import {Cluster, config, joinAll, ROOT, untilSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
 import {exchangeGluster, glusterVersionOf} from '../support/other-gluster.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {type WriterReport} from '../support/writer.ts';
+import {waitFor} from '../support/wait-for.ts';
 
 const STOP_FILE = '/run/stop';
+const BRICK_PORT = 24_100;
+
+/** Restarts a host's hekafsd with the other version of GlusterFS, and waits until all nodes are healthy. */
+const restartWithOtherGluster = async (cluster: Cluster, host: Host): Promise<void> => {
+	await exchangeGluster(host);
+	await stopHekafsd(cluster.daemon(host));
+	await cluster.start(host);
+	for (const each of cluster.lab.hosts) await untilSentinel(each, 'healthy', true);
+};
 
 nativeTest(
 	[...LAB, 'gluster', 'other-gluster'],
@@ -17,11 +27,8 @@ nativeTest(
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
 		const before = await glusterVersionOf(h1);
 		const exchange = async (host: Host): Promise<void> => {
-			await exchangeGluster(host);
+			await restartWithOtherGluster(cluster, host);
 			t.not(await glusterVersionOf(host), before);
-			await stopHekafsd(cluster.daemon(host));
-			await cluster.start(host);
-			for (const each of cluster.lab.hosts) await untilSentinel(each, 'healthy', true);
 		};
 		const writer = h4.run(['node', writerPath, ROOT, h4.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS});
 		await exchange(h1);
@@ -36,5 +43,84 @@ nativeTest(
 		t.true(rounds > 0);
 		await exchange(h4);
 		await cluster.untilWhole();
+	},
+);
+
+/**
+ * Whether a brick accepts a TLS client with this key. TLS 1.2 reports a rejected client certificate during the handshake.
+ * @param identity Path of a private key and certificate on `client`.
+ */
+const accepts = async (server: Host, client: Host, identity: string): Promise<boolean> => {
+	const connect = ['-tls1_2', '-connect', `${server.name}:${BRICK_PORT}`, '-cert', identity];
+	return (await client.exec(['openssl', 's_client', ...connect], {input: ''})).exitCode === 0;
+};
+
+const isConnected = async (server: Host, client: Host): Promise<boolean> =>
+	(await server.run([
+		'ss',
+		'-Htn',
+		'state',
+		'established',
+		`sport = :${BRICK_PORT} and dst ${client.address}`,
+	])) !== '';
+
+nativeTest(
+	[...LAB, 'gluster', 'other-gluster'],
+	'bricks of both GlusterFS versions follow key rotations and removals without a restart, and without errors for writers',
+	async t => {
+		const [identity, oldIdentity] = ['/var/lib/hekafs/node.pem', '/srv/old.pem'];
+		await using cluster = await Cluster.serving(4, 3);
+		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
+		for (const host of [h2, h4]) await restartWithOtherGluster(cluster, host);
+		t.not(await glusterVersionOf(h1), await glusterVersionOf(h2));
+		const mixed = [h1, h2];
+		const bricks = (): number[] => mixed.map(host => host.processes('--process-name brick')[0]!.pid);
+		const bricksBefore = bricks();
+		for (const host of mixed) await host.writeFile('/run/rest-writing', '');
+		const writers = mixed.map(async host =>
+			host.run(['node', writerPath, ROOT, host.name, STOP_FILE], {timeoutMs: WRITER_LIMIT_MS}),
+		);
+
+		for (const host of mixed) {
+			await host.run(['cp', identity, oldIdentity]);
+			await config(host, 'rotate-key');
+			for (const server of mixed) {
+				t.true(await accepts(server, host, identity), `${server.name} accepts the new key of ${host.name}`);
+				t.false(
+					await accepts(server, host, oldIdentity),
+					`${server.name} refuses the old key of ${host.name}`,
+				);
+			}
+		}
+		// New connections: each version's client must accept the new certificate of each version's brick.
+		for (const host of [h3, h4]) {
+			await config(host, 'remount');
+			await untilSentinel(host, 'healthy', true);
+		}
+
+		// One node of each version: a client, then a server.
+		for (const removed of [h4, h3]) {
+			for (const server of mixed) t.true(await isConnected(server, removed));
+			await config(h1, 'remove', removed.name);
+			await untilSentinel(removed, 'healthy', false);
+			for (const server of mixed) {
+				t.false(await accepts(server, removed, identity), `${server.name} refuses ${removed.name}`);
+				await waitFor(async () => !(await isConnected(server, removed)), {
+					what: `${server.name} disconnects ${removed.name}`,
+				});
+			}
+			t.not((await removed.exec(['touch', `${ROOT}/removed`])).exitCode, 0);
+			if (removed === h4) t.deepEqual(bricks(), bricksBefore);
+		}
+
+		for (const host of mixed) await host.writeFile(STOP_FILE, '');
+		for (const report of await Promise.all(writers)) {
+			const {failures, lost, duplicates, rounds} = JSON.parse(report) as WriterReport;
+			t.deepEqual({failures, lost, duplicates}, {failures: [], lost: [], duplicates: 0});
+			t.true(rounds > 0);
+		}
+		await joinAll(h2, [h3, h4]);
+		for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
+		await cluster.untilIdentical(mixed);
 	},
 );
