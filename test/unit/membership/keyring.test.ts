@@ -24,6 +24,7 @@ test('lists the keys that were added and not revoked', t => {
 		[N2, undefined, undefined],
 	);
 	t.deepEqual(keyring.keysOf(N3), []);
+	t.is(keyring.find(k3.fingerprint)?.revocation?.cause, 'removed');
 	t.deepEqual(
 		[base.removals, keyring.removals, base.revoke(k3.fingerprint, 'replaced', k1, NOW).removals],
 		[0, 1, 0],
