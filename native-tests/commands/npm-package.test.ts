@@ -86,7 +86,7 @@ nativeTest(LAB, 'install-units reloads a service that still runs the version bef
 	await h1.run([path.join(repositoryPath, 'packaging/install-units')], {env});
 	t.is(
 		await h1.readFile('/run/calls'),
-		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\n',
+		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\nhfs_config status --json\n',
 	);
 	// The Debian package takes its place.
 	await h1.shell('rm /run/calls; mkdir -p /usr/lib/hekafs/bin; touch /usr/lib/hekafs/bin/node');
