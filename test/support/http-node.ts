@@ -144,7 +144,7 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 		keyring: (records, client) => answerSync(credentials, client, records, true),
 		admit: async request => act('admit', request).then(() => ({records: []})),
 		pool: async () => act('pool').then(() => []),
-		retire: async from => void (await act('retire', from)),
+		retire: async from => act('retire', from).then(() => undefined),
 		connections: () => [],
 	};
 };

@@ -82,6 +82,7 @@ test('a log that is followed tells each record once, and does not end as if all 
 	const control = new DaemonControl({
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
+		memberLog: {lines: () => [], follow: () => () => undefined},
 		journal: {
 			log: async () => Promise.resolve(found),
 			follow(_query: unknown, onLine: (line: LogLine) => void) {
