@@ -84,7 +84,16 @@ const GROUPS: Readonly<Record<string, Group>> = {
 	},
 	volfiles: {
 		title: 'Translators and options of the volfiles',
-		start: startVolfileRows,
+		start: async () => startVolfileRows(),
+		pairs: [],
+		beforePairs: [],
+		bars: () => [],
+		timeFactor: 2,
+		mib: 32,
+	},
+	tls: {
+		title: 'GlusterFS with and without TLS',
+		start: async () => startVolfileRows(['as it is', 'without TLS']),
 		pairs: [],
 		beforePairs: [],
 		bars: () => [],

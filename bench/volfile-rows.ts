@@ -50,8 +50,14 @@ const BRICKS: Readonly<Record<string, Change>> = {
 	'bricks: event-threads 2': text => addOptions(text, 'protocol/server', {'event-threads': '2'}),
 };
 
-/** Starts a mount for each change. @throws Error naming what the machine lacks */
-export const startVolfileRows = async (): Promise<Rows> => {
+/**
+ * Starts a mount for each change.
+ * @param only The names of the rows to start; all by default.
+ * @throws Error naming what the machine lacks
+ */
+export const startVolfileRows = async (only?: readonly string[]): Promise<Rows> => {
+	const wanted = (changes: typeof CLIENTS) =>
+		Object.entries(changes).filter(([name]) => only?.includes(name) ?? true);
 	const rows = new Rows();
 	let mounts = 0;
 	const add = async (servers: BenchServers, name: string, change: Change): Promise<void> => {
@@ -63,9 +69,9 @@ export const startVolfileRows = async (): Promise<Rows> => {
 	try {
 		const servers = await BenchServers.start();
 		rows.standOn(servers);
-		for (const [name, change] of Object.entries(CLIENTS)) await add(servers, name, change);
+		for (const [name, change] of wanted(CLIENTS)) await add(servers, name, change);
 		let firstPort = FIRST_PORT;
-		for (const [name, change] of Object.entries(BRICKS)) {
+		for (const [name, change] of wanted(BRICKS)) {
 			firstPort += 10;
 			const own = await BenchServers.start({change, firstPort, synchronous: name !== FORGETFUL});
 			rows.standOn(own);
