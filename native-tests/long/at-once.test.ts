@@ -39,7 +39,7 @@ nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the oth
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const results = await Promise.all([h1.hfs(['serve'], CHANGE), h2.hfs(['serve'], CHANGE)]);
 	const errors = results.map(({stderr}) => stderr).join('');
-	t.deepEqual(new Set(results.map(({exitCode}) => exitCode)), new Set([0, REFUSED]), errors);
+	t.deepEqual(results.map(({exitCode}) => exitCode).sort(), [0, REFUSED], errors);
 	t.regex(errors, /hfs_config token.*hfs_config join TOKEN/);
 	const [first, second] = results[0].exitCode === 0 ? [h1, h2] : [h2, h1];
 	await joinAll(first, [second]);
