@@ -19,6 +19,7 @@ import {CommandRunner, ModuleRunner} from '../../../src/plugins/runners.ts';
 import {resolveTrustedPath} from '../../../src/plugins/trusted-path.ts';
 
 const OTHER_USER = 4242;
+// Changing the owner of a file needs root, which `sudo ./run-tests` provides.
 const rootTest = process.getuid?.() === 0 ? test : test.skip;
 
 /** Creates the given files, all executable, and symbolic links. @returns a function that makes a relative path absolute */

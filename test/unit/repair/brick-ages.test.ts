@@ -30,6 +30,7 @@ test('accepts rollback stamps only from servers of its own set, whatever a repor
 	const ages = new BrickAges({
 		node,
 		store: {readBrickClocks: () => undefined},
+		// The cast: the test provides only the options that `learn` reads.
 	} as unknown as BrickAgesOptions);
 	const clocks = [{server: uuidOf(2), epoch: 2, at: 1}];
 	ages.learn([reportOf(3, setOf(2, [1, 2, 3]), {serving: true, clocks})]);
