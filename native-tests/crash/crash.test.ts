@@ -89,7 +89,7 @@ test('a run of keyring cases leaves the table of the server set as it is', t => 
 	} as const;
 	const text = reliabilityText(
 		`${setTable}<!-- begin: keyring, written by npm run test:crash -->\n<!-- end -->\n`,
-		{all: [...enumerate(plans), ...KEY_CASES], results: [result], mended: []},
+		{all: [...enumerate(plans), ...KEY_CASES], results: [result], passedOnRerun: []},
 	);
 	t.true(text.startsWith(setTable));
 	t.true(text.includes('| join-cluster | 16 | 1 | 1 | 0 | 1 | 1.0 s | 1.0 s |'));
@@ -142,7 +142,7 @@ test('the report counts what was tried and names what failed', t => {
 		at: `2026-01-02T03:0${i}:05.000Z`,
 	}));
 	const document = 'above\n<!-- begin: written by npm run test:crash -->\nold\n<!-- end -->\nbelow\n';
-	const text = reliabilityText(document, {all, results, mended: []});
+	const text = reliabilityText(document, {all, results, passedOnRerun: []});
 	t.regex(text, /^above\n[^]*\nbelow\n$/);
 	t.notRegex(text, /\nold\n/);
 	t.regex(
@@ -154,7 +154,7 @@ test('the report counts what was tried and names what failed', t => {
 		text,
 		/Failed:\n\n- found, before step 1 \(a\): kill -9 of another server's hekafsd: bricks differ/,
 	);
-	t.throws(() => reliabilityText('no place', {all, results, mended: []}), {message: /no place/});
+	t.throws(() => reliabilityText('no place', {all, results, passedOnRerun: []}), {message: /no place/});
 
 	// A later run has tried the failed case again; the step of another one is no more.
 	const again = {...results[1]!, ok: true, at: '2026-01-03T00:00:00.000Z'};
@@ -164,8 +164,8 @@ test('the report counts what was tried and names what failed', t => {
 		summary.last.map(result => caseName(result.tried)).toSorted(),
 		all.slice(0, 4).map(caseName).toSorted(),
 	);
-	t.deepEqual(summary.mended, [results[1]!]);
-	const later = reliabilityText(document, {all, results: summary.last, mended: summary.mended});
+	t.deepEqual(summary.passedOnRerun, [results[1]!]);
+	const later = reliabilityText(document, {all, results: summary.last, passedOnRerun: summary.passedOnRerun});
 	t.notRegex(later, /Failed:/);
 	t.regex(later, /Failed at first, and were right later:\n\n- found, .* bricks differ/);
 });

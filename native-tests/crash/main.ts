@@ -46,8 +46,11 @@ const say = (text: string): void => void process.stdout.write(`${text}\n`);
 
 const writeReport = (all: readonly Case[], file: ResultFile): void => {
 	const document = join(repositoryPath, 'docs', 'RELIABILITY.md');
-	const {last, mended} = summarise(all, file.read());
-	writeFileSync(document, reliabilityText(readFileSync(document, 'utf8'), {all, results: last, mended}));
+	const {last, passedOnRerun} = summarise(all, file.read());
+	writeFileSync(
+		document,
+		reliabilityText(readFileSync(document, 'utf8'), {all, results: last, passedOnRerun}),
+	);
 	say('written: docs/RELIABILITY.md');
 };
 

@@ -10,7 +10,7 @@ export interface Run {
 	/** The last one of each case that was tried. */
 	readonly results: readonly Dated[];
 	/** What went wrong before in cases that are right now. */
-	readonly mended: readonly Dated[];
+	readonly passedOnRerun: readonly Dated[];
 }
 
 const TABLES = [
@@ -55,7 +55,7 @@ const listed = (title: string, results: readonly Dated[]): readonly string[] =>
 				...results.map(({tried, problem}) => `- ${caseName(tried)}: ${problem.replaceAll(/\s+/g, ' ')}`),
 			];
 
-const section = ({all, results, mended}: Run, subject: string): string => {
+const section = ({all, results, passedOnRerun}: Run, subject: string): string => {
 	const failed = results.filter(result => !result.ok);
 	const acknowledged = results.reduce((sum, result) => sum + result.acknowledged, 0);
 	const times = results.map(({at}) => at.slice(0, 16).replace('T', ' ')).toSorted();
@@ -81,7 +81,7 @@ const section = ({all, results, mended}: Run, subject: string): string => {
 				),
 			),
 		...listed('Failed:', failed),
-		...listed('Failed at first, and were right later:', mended),
+		...listed('Failed at first, and were right later:', passedOnRerun),
 	].join('\n');
 };
 
@@ -91,6 +91,11 @@ export const reliabilityText = (document: string, run: Run): string =>
 		const belongs = ({change}: Case): boolean => isKeyChange(change) === (subject === 'keyring');
 		const results = run.results.filter(({tried}) => belongs(tried));
 		if (results.length === 0) return text;
-		const mended = run.mended.filter(({tried}) => belongs(tried));
-		return withGenerated(text, begin, END, section({all: run.all.filter(belongs), results, mended}, subject));
+		const passedOnRerun = run.passedOnRerun.filter(({tried}) => belongs(tried));
+		return withGenerated(
+			text,
+			begin,
+			END,
+			section({all: run.all.filter(belongs), results, passedOnRerun}, subject),
+		);
 	}, document);

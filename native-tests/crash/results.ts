@@ -12,7 +12,7 @@ export interface Summary {
 	/** The last result of each case that is still one. */
 	readonly last: readonly Dated[];
 	/** Cases that failed once and were right later, by what went wrong. */
-	readonly mended: readonly Dated[];
+	readonly passedOnRerun: readonly Dated[];
 }
 
 /** A case is known by its name: a plan that was changed since has other ones. Pure. */
@@ -23,7 +23,7 @@ export const summarise = (all: readonly Case[], results: readonly Dated[]): Summ
 	for (const name of last.keys()) if (!known.has(name)) last.delete(name);
 	return {
 		last: [...last.values()],
-		mended: results.filter(result => !result.ok && last.get(caseName(result.tried))?.ok === true),
+		passedOnRerun: results.filter(result => !result.ok && last.get(caseName(result.tried))?.ok === true),
 	};
 };
 
