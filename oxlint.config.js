@@ -3,7 +3,7 @@ import {readdirSync} from 'node:fs';
 
 /** Top to bottom: a folder imports only folders that stand below it. */
 const LAYERS = [
-	'commands',
+	'cli',
 	'daemon',
 	'doctor',
 	'settings',
@@ -14,31 +14,32 @@ const LAYERS = [
 	'discovery',
 	'heal',
 	'overlay',
-	'echo',
+	'inotify',
 	'backup',
 	'gluster',
-	'copy',
+	'mirror',
 	'fuse',
 	'journal',
 	'backing',
 	'keys',
-	'programs',
+	'subprocess',
 	'membership',
 	'posix',
+	'util',
 ];
 
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */
 const HOMES = {
-	'cli-progress': ['commands'],
-	commander: ['commands', 'daemon', 'settings'],
-	execa: ['programs/command.ts'],
+	'cli-progress': ['cli'],
+	commander: ['cli', 'daemon', 'settings'],
+	execa: ['subprocess/command.ts'],
 	'fast-xml-parser': ['discovery/peer-status.ts'],
 	koffi: ['posix/libc.ts'],
 	leven: ['settings/config-sources.ts'],
-	'lru-cache': ['backing', 'copy', 'discovery', 'http'],
+	'lru-cache': ['backing', 'mirror', 'discovery', 'http'],
 	msgpackr: ['journal'],
 	'prom-client': ['http/metrics.ts'],
-	zod: ['membership', 'journal', 'heal', 'http', 'commands', 'daemon', 'settings', 'repair', 'keys', 'trust'],
+	zod: ['membership', 'journal', 'heal', 'http', 'cli', 'daemon', 'settings', 'repair', 'keys', 'trust'],
 };
 
 const importsOnly = (files, allowed, message) => ({
@@ -187,7 +188,7 @@ export default {
 			'The codec turns bytes into values and back, and needs nothing for it.',
 		),
 		{
-			files: ['src/daemon/daemon.ts', 'src/commands/hfs-config.ts', '{test,native-tests,bench}/**'],
+			files: ['src/daemon/daemon.ts', 'src/cli/hfs-config.ts', '{test,native-tests,bench}/**'],
 			rules: {'no-restricted-properties': 'off'},
 		},
 	],

@@ -33,7 +33,7 @@ const COPY_MS = 1000;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
-/** After this time without a request a node counts as idle (src/heal/node.ts). */
+/** After this time without a request a node counts as idle (src/heal/controller-state.ts). */
 const IDLE_MS = 15_000;
 /** From this size on something stands in for glusterd, which would cost more than all that is measured. */
 const MANY = 16;

@@ -6,8 +6,8 @@ cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
 
 # A module that starts one of these looks for it beside its own file, which is here, too. So all have names of their own.
 entries=(
-	daemon/hekafsd commands/hfs-config doctor/try-xattr
-	programs/launcher-process plugins/runner-process echo/echo-process
+	daemon/hekafsd cli/hfs-config doctor/try-xattr
+	subprocess/launcher-process plugins/runner-process inotify/replay-process
 	overlay/serving-thread overlay/generations/root-thread
 )
 entries=("${entries[@]/%/.js}")
@@ -53,4 +53,4 @@ mv dist/bin.new dist/bin
 
 # Native tests start this overlay more than a hundred times. Its threads are those of hekafsd.
 bundle dist/native-tests/support/overlay-process.js --outdir=dist/native-tests/bin
-ln -sfr dist/bin/{serving-thread,root-thread,echo-process}.mjs dist/native-tests/bin/
+ln -sfr dist/bin/{serving-thread,root-thread,replay-process}.mjs dist/native-tests/bin/

@@ -1,6 +1,6 @@
 /** What breaks on a host, and how it is mended. */
 import {setTimeout as delay} from 'node:timers/promises';
-import {SETTLED_AFTER_MS} from '../../src/daemon/anchorage.ts';
+import {SETTLED_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
 import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {cutPower, fillDisk, makeRoom} from '../support/own-disk.ts';

@@ -1,6 +1,6 @@
 /** Read, change, write under a lock on several nodes at once: nobody's change may be lost. */
 import {type ExecutionContext} from 'ava';
-import {LOCKED_UPDATE} from '../../src/commands/manual/pages.ts';
+import {LOCKED_UPDATE} from '../../src/cli/manual/pages.ts';
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {commandsOf} from '../support/documented.ts';
 import {type Host} from '../support/lab-host.ts';

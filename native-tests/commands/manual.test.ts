@@ -3,7 +3,7 @@ import {mkdtemp, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
-import {manualPages} from '../../src/commands/manual/pages.ts';
+import {manualPages} from '../../src/cli/manual/pages.ts';
 import {runCommand} from '../support/run-command.ts';
 
 const pages = manualPages();

@@ -7,7 +7,7 @@ import {type Host} from '../support/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type ChangeName, type Plans, stepsInLog} from './cases.ts';
 
-/** On each host; see src/pause-point.ts. */
+/** On each host; see src/util/pause-point.ts. */
 export const PAUSE_DIRECTORY = '/run/pause';
 /** Of each host, when a case has failed. */
 const LOGGED_LINES = 80;

@@ -12,7 +12,7 @@ import {
 import {join} from 'node:path';
 import {countBlame} from '../../src/gluster/blame.ts';
 import {isIndexEmpty} from '../../src/gluster/brick-tree.ts';
-import {DIRTY, dirtyOf} from '../../src/gluster/cut-changes.ts';
+import {DIRTY, dirtyOf} from '../../src/gluster/dirty-flags.ts';
 import {restoreIndex, saveIndex} from '../../src/gluster/saved-index.ts';
 import {cstring} from '../../src/posix/libc.ts';
 import {lsetxattr} from '../../src/posix/xattr.ts';

@@ -3,7 +3,7 @@ import {once} from 'node:events';
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {openBacking, type Backing} from '../../src/backing/backing.ts';
-import {openRoot} from '../../src/copy/source.ts';
+import {openRoot} from '../../src/mirror/source.ts';
 import {HekafsError} from '../../src/errors.ts';
 import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
 import {startShd} from '../../src/gluster/self-heal.ts';

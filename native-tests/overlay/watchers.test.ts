@@ -1,6 +1,6 @@
 /** Changes that are repeated on the mount: watchers hear of them, and nothing is changed. */
 import {spawn} from 'node:child_process';
-import {type Act} from '../../src/echo/acts.ts';
+import {type Act} from '../../src/inotify/events.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';

@@ -6,8 +6,8 @@
  */
 import {readdirSync} from 'node:fs';
 import {createInterface} from 'node:readline';
-import {type Act} from '../../src/echo/acts.ts';
-import {Repeater} from '../../src/echo/repeater.ts';
+import {type Act} from '../../src/inotify/events.ts';
+import {Repeater} from '../../src/inotify/child.ts';
 import {Gate, type GateState} from '../../src/membership/gate.ts';
 import {type Generation} from '../../src/membership/ids.ts';
 import {type Deadlines} from '../../src/overlay/deadlines.ts';

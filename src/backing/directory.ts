@@ -44,7 +44,7 @@ import {
 	writeNew,
 	writeOver,
 } from './files.ts';
-import {changedMsFrom, Remembered, stampFrom} from './remembered.ts';
+import {changedMsFrom, Remembered, stampFrom} from './read-cache.ts';
 
 interface FileStat {
 	readonly kind: 'file' | 'directory' | 'symlink' | 'other';

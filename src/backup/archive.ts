@@ -8,7 +8,7 @@ import {Readable, Transform, Writable} from 'node:stream';
 import {pipeline} from 'node:stream/promises';
 import {createGunzip, createGzip} from 'node:zlib';
 import {HekafsError} from '../errors.ts';
-import {HIDDEN} from './tree-look.ts';
+import {HIDDEN} from './scan.ts';
 
 export type Compression = 'zstd' | 'gzip' | 'none';
 

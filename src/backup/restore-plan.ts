@@ -1,5 +1,5 @@
 /** Compares an unpacked archive with the tree, and plans the changes of a restore. Pure. */
-import {type ScannedFile, type FileKind} from './tree-look.ts';
+import {type ScannedFile, type FileKind} from './scan.ts';
 
 export interface DigestedFile extends ScannedFile {
 	/** Extended attributes and the content or target, as one text for comparison. */

@@ -23,7 +23,7 @@ import {
 	type RestorePlan,
 	type Tree,
 } from './restore-plan.ts';
-import {type ScannedFile, entryOf, fullPath, type TreeScan, lookAt} from './tree-look.ts';
+import {type ScannedFile, entryOf, fullPath, type TreeScan, lookAt} from './scan.ts';
 
 /** `hekafs-restore-<process>-<random>` */
 const UNPACK_PREFIX = 'hekafs-restore-';

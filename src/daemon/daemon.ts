@@ -15,18 +15,18 @@ import {Validators} from '../plugins/validators.ts';
 import {exitAtOnce, limitExit} from '../posix/exit.ts';
 import {leaveProgramPages, trimMalloc} from '../posix/process-memory.ts';
 import {sendDatagram} from '../posix/sockets.ts';
-import {runThrough} from '../programs/command.ts';
-import {confineThrough} from '../programs/confined.ts';
-import {Launcher} from '../programs/launcher.ts';
+import {runThrough} from '../subprocess/command.ts';
+import {confineThrough} from '../subprocess/sandbox.ts';
+import {Launcher} from '../subprocess/launcher.ts';
 import {type DaemonConfig, readSettings, settingsText} from '../settings/config.ts';
-import {untilSignal} from '../until-signal.ts';
-import {Anchorage} from './anchorage.ts';
+import {untilSignal} from '../util/until-signal.ts';
+import {Anchorage} from './crash-recovery.ts';
 import {compose} from './compose.ts';
 import {logToStderr} from './log-line.ts';
 import {nameProcess} from './process-name.ts';
-import {mayHandOver, Renewal} from './renewal.ts';
-import {STOP_DEADLINE_MS} from './stop-parts.ts';
-import {ownCommand, takeLeft} from './successor.ts';
+import {mayHandOver, Renewal} from './reload.ts';
+import {STOP_DEADLINE_MS} from './shutdown.ts';
+import {ownCommand, takeLeft} from './reexec.ts';
 
 /**
  * Checks what hekafsd needs of the machine, before anything is touched.

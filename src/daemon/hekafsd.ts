@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /** hekafsd: has V8 keep small heaps, then loads the daemon, which must not be imported before: see below. */
 import {setFlagsFromString} from 'node:v8';
-import {untilSignal} from '../until-signal.ts';
+import {untilSignal} from '../util/until-signal.ts';
 
 // A signal that ended the process while it loads the rest would leave a dead mount. (ADR-0080)
 if (process.env['HEKAFS_LEFT'] !== undefined) void untilSignal();

@@ -7,13 +7,13 @@ import {lookup} from 'node:dns/promises';
 import os from 'node:os';
 import {HekafsError} from '../errors.ts';
 import {readNodeUuid} from '../gluster/glusterd-info.ts';
-import {type Findings} from '../heal/change/changes.ts';
+import {type Findings} from '../heal/reconfigure/coordinator.ts';
 import {type NodeStateStore} from '../heal/node-state-store.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {hasServer} from '../membership/server-set.ts';
-import {run} from '../programs/command.ts';
-import {repeat} from '../repeat.ts';
+import {run} from '../subprocess/command.ts';
+import {repeat} from '../util/repeat.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 
 /** Makes glusterd choose its UUID, if it has none yet. */

@@ -4,7 +4,7 @@ import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {flock, LOCK} from '../posix/locks.ts';
-import {isNoSpace, noSpaceError} from '../replace-file.ts';
+import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 
 const unusable = (file: string, error: unknown): HekafsError =>
 	isNoSpace(error)

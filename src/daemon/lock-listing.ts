@@ -1,7 +1,7 @@
 /** Connects `hfs_config locks` to the overlay, the member list, /proc and the user database. */
 import os from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
-import {type Node} from '../heal/node.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {
 	collectLocks,
 	describeLocks,
@@ -13,9 +13,9 @@ import {
 } from '../http/lock-holders.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {pathFromRoot} from '../paths.ts';
+import {pathFromRoot} from '../util/paths.ts';
 import {readOrNothing} from '../posix/process-status.ts';
-import {run} from '../programs/command.ts';
+import {run} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 
 const PEER_TIMEOUT_MS = 5000;

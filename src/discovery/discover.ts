@@ -18,7 +18,7 @@ const ASK_EACH_MS = 200;
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
 	readonly credentials: Credentials;
-	/** Runs a program; rejects when it is missing or late (`programs/command.ts`). */
+	/** Runs a program; rejects when it is missing or late (`subprocess/command.ts`). */
 	readonly run: (
 		program: string,
 		args: readonly string[],

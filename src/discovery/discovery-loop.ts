@@ -5,9 +5,9 @@ import {stat} from 'node:fs/promises';
 import path from 'node:path';
 import {discover, type Discovery, findMembers} from './discover.ts';
 import {PEER_STATUS_ARGUMENTS} from './peer-status.ts';
-import {whomToAsk} from './whom-to-ask.ts';
-import {run} from '../programs/command.ts';
-import {areHealthy, type Knowledge, setsIn} from '../heal/knowledge.ts';
+import {whomToAsk} from './poll-targets.ts';
+import {run} from '../subprocess/command.ts';
+import {areHealthy, type Knowledge, setsIn} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {claimsCluster, type PeerAnswer} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -16,7 +16,7 @@ import {type Member, type StatusReport} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 import {HekafsError} from '../errors.ts';
 import {type Credentials} from '../keys/key-store.ts';
-import {afterAbout} from '../repeat.ts';
+import {afterAbout} from '../util/repeat.ts';
 
 export interface DiscoveryLoopOptions {
 	readonly self: NodeUuid;

@@ -1,5 +1,5 @@
 /** Requests other nodes' status reports over mutual TLS, and synchronizes the keyring with them when the two replicas differ. */
-import {abortWith} from '../abort-with.ts';
+import {abortWith} from '../util/abort-with.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring} from '../keys/keyring-sync.ts';
 import {connectTls, isNotTls, type TlsConnection} from '../keys/tls-client.ts';

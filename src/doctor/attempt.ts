@@ -1,7 +1,7 @@
 /** Makes one look of the doctor: it ends in time, and reports what could not be seen. */
 import {type Seen} from './observations.ts';
 import {describeError} from '../errors.ts';
-import {run, type CommandResult} from '../programs/command.ts';
+import {run, type CommandResult} from '../subprocess/command.ts';
 
 /** Longest text of a problem. */
 const MAX_PROBLEM = 300;

@@ -6,7 +6,7 @@ import {fileURLToPath} from 'node:url';
 import {GLUSTER_MOUNT_TYPE, type Mount, mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {findByName} from '../gluster/process.ts';
 import {OVERLAY_TYPE} from '../overlay/mountpoint.ts';
-import {DEFAULT_PATH, SBIN} from '../programs/command.ts';
+import {DEFAULT_PATH, SBIN} from '../subprocess/command.ts';
 import {type DaemonConfig} from '../settings/config.ts';
 import {ask} from './attempt.ts';
 import {

@@ -3,7 +3,7 @@ import {join} from 'node:path';
 import {askPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
-import {exchange} from '../http-exchange.ts';
+import {exchange} from '../util/http-exchange.ts';
 import {PeerClient} from '../http/peer-client.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type Credentials} from '../keys/key-store.ts';

@@ -1,5 +1,5 @@
 /** The state that a session's threads share: counters, and the table of requests in flight, one slot per worker. */
-import {steadyMs} from '../steady-clock.ts';
+import {steadyMs} from '../util/steady-clock.ts';
 import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
 /** Why a session ended; the cell holds the index, 0 while it runs. */

@@ -5,7 +5,7 @@ import type {Control} from './control.ts';
 import type {AnswerError} from './interrupts.ts';
 import {leaveWaiter, type LockWaitBuffers} from './lock-waits.ts';
 import type {QueueBuffers} from './queue.ts';
-import {leaveTurn} from './reading-turn.ts';
+import {leaveTurn} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
 import {ERRNO} from '../posix/errno.ts';
 

@@ -7,7 +7,7 @@ import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {STATX_SIZE} from '../posix/statx.ts';
 import {FuseConnection, MNT, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
-import {afterAbout} from '../repeat.ts';
+import {afterAbout} from '../util/repeat.ts';
 import {Control, createControlBuffer, type EndReason} from './control.ts';
 import {
 	closeDevice,
@@ -25,14 +25,14 @@ import {
 	recallRequests,
 	type SessionPlaces,
 	takeAll,
-} from './killed-session.ts';
+} from './recovered-session.ts';
 import {createLockWaitBuffers, listLockWaiters, type LockWaiter} from './lock-waits.ts';
 import {Notifier} from './notifier.ts';
 import {WorkerPool} from './pool.ts';
 import {createQueueBuffers, RequestQueue} from './queue.ts';
-import {callEverybody, createTurnBuffer} from './reading-turn.ts';
+import {callEverybody, createTurnBuffer} from './reader-election.ts';
 import {deadlines, limitToAskFor, readRequestLimits, type RequestLimits} from './request-limits.ts';
-import {addUp, createTallyBuffer, type Tallied, Tally} from './tally.ts';
+import {addUp, createTallyBuffer, type Tallied, Tally} from './stats.ts';
 import {TICK_MS, Watchdog} from './watchdog.ts';
 import {type OpcodeName, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts';
 import {encodeErrorReply} from './wire/reply.ts';

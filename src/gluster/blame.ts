@@ -25,7 +25,7 @@ const blames = (path: string, attribute: Buffer): boolean => {
 };
 
 /**
- * Counts the files and directories for which the brick blames one of these servers. Marks of changes under way (cut-changes.ts) don't
+ * Counts the files and directories for which the brick blames one of these servers. Marks of changes under way (dirty-flags.ts) don't
  * count: a server that lacks an acknowledged change is blamed, since AFR writes the blame first.
  * @param directory of the brick
  * @param clientNames client translators: `cfs-<uuid>`

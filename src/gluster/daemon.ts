@@ -3,7 +3,7 @@ import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:f
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {programMissing, run} from '../programs/command.ts';
+import {programMissing, run} from '../subprocess/command.ts';
 import {findGlusterMounts, removeMountPoint, takeAway} from './mount-point.ts';
 import {
 	findProcess,

@@ -8,9 +8,9 @@ import {join} from 'node:path';
 import {errnoName, isCode, systemError} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {lsetxattr} from '../posix/xattr.ts';
-import {replaceFile} from '../replace-file.ts';
+import {replaceFile} from '../util/replace-file.ts';
 import {entryPath, fileOf, indexedFiles, INDICES} from './brick-tree.ts';
-import {DIRTY, dirtyOf} from './cut-changes.ts';
+import {DIRTY, dirtyOf} from './dirty-flags.ts';
 
 interface SavedFile {
 	/** Of a directory: the names that have changed, a character for each byte. AFR heals only these (`granular-entry-heal`). */

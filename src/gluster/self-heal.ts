@@ -2,7 +2,7 @@
 import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
-import {programMissing, run} from '../programs/command.ts';
+import {programMissing, run} from '../subprocess/command.ts';
 import {pidFileOf, runningWith, startDaemon, stopDaemon, writePrivateFile} from './daemon.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 

@@ -5,7 +5,7 @@ import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {hasQuorum, type ServerSet} from '../membership/server-set.ts';
 import {judge, type Verdict} from '../membership/verdict.ts';
-import {type Look, passes} from './look.ts';
+import {type Look, passes} from './probe.ts';
 import {type Heals} from './ports.ts';
 
 export interface Facts {

@@ -21,7 +21,7 @@ import {
 	REPLICATE_META,
 } from '../gluster/client-mount.ts';
 import {isIndexEmpty} from '../gluster/brick-tree.ts';
-import {ChangeMarks, mendHalfMade} from '../gluster/cut-changes.ts';
+import {ChangeMarks, mendHalfMade} from '../gluster/dirty-flags.ts';
 import {dropSavedIndex, restoreIndex, saveIndex} from '../gluster/saved-index.ts';
 import {countHeals, isShdRunning, startShd, stopShd} from '../gluster/self-heal.ts';
 import {runningWith} from '../gluster/daemon.ts';
@@ -35,7 +35,7 @@ import {brickVolfile, clientName, clientVolfile, countingVolfile, shdVolfile} fr
 import {isBrickReachable} from '../keys/brick-probe.ts';
 import {type KeyStore, type TlsFiles} from '../keys/key-store.ts';
 import {rateLimitedProbe} from './probe-rate.ts';
-import {backingStore} from './store.ts';
+import {backingStore} from './metadata.ts';
 
 export interface GlusterPortsOptions {
 	readonly self: NodeUuid;

@@ -8,7 +8,7 @@ import {HekafsError} from '../errors.ts';
 import {parseFilesystemId, parseNodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {initialTree, type InitialFile} from './initial-tree.ts';
-import {MACHINERY, type Store} from './store.ts';
+import {MACHINERY, type Store} from './metadata.ts';
 
 const topOf = (path: string): string => path.split('/', 1)[0]!;
 

@@ -4,7 +4,7 @@ import {type Backing, openBacking} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
 import {type Generation} from '../membership/ids.ts';
 import {type GenerationMount} from './ports.ts';
-import {backingStore} from './store.ts';
+import {backingStore} from './metadata.ts';
 
 /** It has no servers, so there is nothing to agree on. Its calls are quick, so one backing serves all users. */
 export class LocalMount implements GenerationMount {

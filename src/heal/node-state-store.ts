@@ -7,7 +7,7 @@ import {type BrickClocks, formatBrickClocks, parseBrickClocks} from '../membersh
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {formatNodeState, type NodeState, parseNodeState} from '../membership/node-state.ts';
 import {UNKNOWN_FORMAT} from '../membership/schema.ts';
-import {isNoSpace, noSpaceError, replaceFile} from '../replace-file.ts';
+import {isNoSpace, noSpaceError, replaceFile} from '../util/replace-file.ts';
 
 const isErrno = (error: unknown, code: string): boolean =>
 	error instanceof Error && 'code' in error && error.code === code;

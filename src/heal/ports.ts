@@ -3,13 +3,13 @@
  * them.
  */
 import {type Backing} from '../backing/backing.ts';
-import {type CopiesSeen} from '../copy/kept-copies.ts';
+import {type CopiesSeen} from '../mirror/mirror.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type Generation, type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 import {type Answer, type Ask} from '../membership/vote.ts';
-import {afterAbout} from '../repeat.ts';
-import {type Store} from './store.ts';
+import {afterAbout} from '../util/repeat.ts';
+import {type Store} from './metadata.ts';
 
 /** The clock of heal/, passed in so that tests can control it. */
 export interface Clock {

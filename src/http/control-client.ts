@@ -4,7 +4,7 @@ import path from 'node:path';
 import {StringDecoder} from 'node:string_decoder';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
-import {type HttpResponse, exchange} from '../http-exchange.ts';
+import {type HttpResponse, exchange} from '../util/http-exchange.ts';
 import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
 import {errorFromBody, printable} from './answers.ts';
 import {type ControlResult, leftIn} from './control.ts';

@@ -1,6 +1,6 @@
 /** The figures of this node for Prometheus: a table with name, type, meaning and source of each. docs/INTERFACE.md has the same table. */
 import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
-import {BOUNDS_MS, RESULTS, type Tallied} from '../fuse/tally.ts';
+import {BOUNDS_MS, RESULTS, type Tallied} from '../fuse/stats.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {type Decision} from '../heal/decide.ts';
 import {type JournalFigures} from '../journal/journal.ts';

@@ -2,7 +2,7 @@
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {type BlameQuestion, type PeerPort, type PeerRequest, type Question} from '../heal/ports.ts';
-import {type HttpResponse, TooLargeError} from '../http-exchange.ts';
+import {type HttpResponse, TooLargeError} from '../util/http-exchange.ts';
 import {type Credentials} from '../keys/key-store.ts';
 import {syncKeyring, type SyncReply} from '../keys/keyring-sync.ts';
 import {connectTls, type TlsConnection} from '../keys/tls-client.ts';

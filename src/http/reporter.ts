@@ -3,14 +3,14 @@ import os from 'node:os';
 import {isDeepStrictEqual} from 'node:util';
 import {type Decision} from '../heal/decide.ts';
 import {type Journal} from '../journal/journal.ts';
-import {type Loop} from '../heal/loop.ts';
-import {type Node} from '../heal/node.ts';
+import {type Loop} from '../heal/controller.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {type Generation} from '../membership/ids.ts';
 import {sentinelTexts} from '../membership/report-text.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {type Overlay} from '../overlay/overlay.ts';
-import {repeat} from '../repeat.ts';
+import {repeat} from '../util/repeat.ts';
 import {VERSION} from '../version.ts';
 import {Metrics, type Moment, Refusals, refusedOf, type RequestFigures} from './metrics.ts';
 

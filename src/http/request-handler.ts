@@ -2,7 +2,7 @@
 import {type IncomingMessage, type ServerResponse} from 'node:http';
 import {TLSSocket} from 'node:tls';
 import createDebug from 'debug';
-import {abortWith} from '../abort-with.ts';
+import {abortWith} from '../util/abort-with.ts';
 import {HekafsError} from '../errors.ts';
 import {PAGE_HEADERS} from './page/document.ts';
 import {type Watchers} from './page/events.ts';

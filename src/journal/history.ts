@@ -5,7 +5,7 @@
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
-import {nameOf} from './names.ts';
+import {nameOf} from './rename-tracking.ts';
 import {encodeFrame, type FileState, type JournalRecord, readFrames, REMOVING} from './format.ts';
 import {requireMissing} from '../backing/backing.ts';
 import {type KeptFile} from '../backing/directory.ts';

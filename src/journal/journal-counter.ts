@@ -3,7 +3,7 @@ import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
 import {decodeJson, encodeJson} from '../membership/decode.ts';
-import {replaceFileOnAnyDisk} from '../replace-file.ts';
+import {replaceFileOnAnyDisk} from '../util/replace-file.ts';
 
 const FILE = 'journal.json';
 const MAX_BYTES = 4096;

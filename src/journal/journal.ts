@@ -6,13 +6,13 @@ import {type SegmentItem, type JournalRecord} from './format.ts';
 import {Gaps} from './gaps.ts';
 import {contentOf, historyBelow, HistoryKeeper, historyOf, type KeptVersion} from './history.ts';
 import {type JournalCounter} from './journal-counter.ts';
-import {JournalKeeper} from './keeper.ts';
+import {JournalKeeper} from './writer.ts';
 import {chosenLines, isChosen, linesOfNode, type LogLine, type LogQuery, mergeLines} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
 import {FileVersions} from './versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {repeat} from '../repeat.ts';
+import {repeat} from '../util/repeat.ts';
 
 /** Writers don't wait this long for the journal, but a call that hangs must be noticed. */
 const TIMEOUT_MS = 10_000;

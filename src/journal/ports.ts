@@ -4,9 +4,9 @@ import {type Backing, type Directory} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
-import {type Pace} from '../repeat.ts';
+import {type Pace} from '../util/repeat.ts';
 
-/** Described in src/heal/node.ts. */
+/** Described in src/heal/controller-state.ts. */
 export interface JournalNode {
 	readonly self: NodeUuid;
 	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};

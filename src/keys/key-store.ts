@@ -15,7 +15,7 @@ import {
 	type MemberKey,
 } from '../membership/keyring.ts';
 import {formatSchema} from '../membership/schema.ts';
-import {replaceFile} from '../replace-file.ts';
+import {replaceFile} from '../util/replace-file.ts';
 import {generateNodeKey, type NodeKey, readNodeKey} from './node-key.ts';
 
 /** What a node needs to talk to other nodes. `key` and `keyring` change over time, so read them at each use. */

@@ -6,7 +6,7 @@ import path from 'node:path';
 import {createSecureContext, type SecureContext} from 'node:tls';
 import {HekafsError} from '../errors.ts';
 import {fingerprintOf, type RecordSigner} from '../membership/keyring.ts';
-import {run} from '../programs/command.ts';
+import {run} from '../subprocess/command.ts';
 
 export interface NodeKey extends RecordSigner {
 	/** Private key and certificate in one PEM text, so that one rename replaces both. */

@@ -1,6 +1,6 @@
 /** The client side of mutual TLS between nodes. The caller decides by the server's fingerprint whether to send anything. */
 import {connect, type TLSSocket} from 'node:tls';
-import {exchange, type HttpResponse} from '../http-exchange.ts';
+import {exchange, type HttpResponse} from '../util/http-exchange.ts';
 import {type Fingerprint, fingerprintOf} from '../membership/keyring.ts';
 import {type NodeKey} from './node-key.ts';
 

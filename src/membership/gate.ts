@@ -1,9 +1,9 @@
 /**
- * The gate: the value that says whether mutations are admitted. Only the main thread writes it: heal/loop.ts opens and closes it, and
- * heal/node.ts closes it for a change. The overlay's worker threads read it, so it lies in shared memory. It starts as `refusing`. When the
+ * The gate: the value that says whether mutations are admitted. Only the main thread writes it: heal/controller.ts opens and closes it, and
+ * heal/controller-state.ts closes it for a change. The overlay's worker threads read it, so it lies in shared memory. It starts as `refusing`. When the
  * loop no longer renews the lease, an open gate counts as `switching`: mutations wait, and are then refused (P3).
  */
-import {steadyMs, steadyS} from '../steady-clock.ts';
+import {steadyMs, steadyS} from '../util/steady-clock.ts';
 import {type Generation} from './ids.ts';
 
 /** `refusing`: a mutation gets EROFS at once. `switching`: it waits, bounded, for `open`. */

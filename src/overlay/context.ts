@@ -1,26 +1,26 @@
 /** The parts that the operations of one thread share. */
-import {type ChangedRing} from '../copy/changed-ring.ts';
+import {type ChangedRing} from '../mirror/dirty-queue.ts';
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {type StateOfFile, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {NegativeLookups} from './caches/noted-names.ts';
-import {type Bindings} from './generations/bindings.ts';
+import {type Bindings} from './reopen-handles.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
-import {copyOf, type CurrentRoot} from './generations/current-root.ts';
+import {copyOf, type CurrentRoot} from './tables/current-root.ts';
 import {type Freshness, PRIVATE_NAMES_MS} from './caches/freshness.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS, DentryAges} from './caches/dentry-ages.ts';
 import {type Guard, pause} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
-import {type HeldLocks} from './locks/held-locks.ts';
+import {type HeldLocks} from './tables/held-locks.ts';
 import {newIdentity, readIdentity, S_IFDIR, S_IFMT} from './tables/identity.ts';
 import {NAME_MAX, ROOT_NODE} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 import {type KeptPages} from './caches/kept-pages.ts';
 import {listAhead, type Listings} from './caches/listings.ts';
 import {type LateOpens} from './caches/late-opens.ts';
-import {type RenamedAway} from './passthrough/renamed-away.ts';
+import {type RenamedAway} from './tables/recent-renames.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
-import {type Nodes, statDescriptor} from './nodes.ts';
+import {type Nodes, statDescriptor} from './inode-resolver.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
 
 /** How long the kernel may cache attributes and names of the backing, in ms. */

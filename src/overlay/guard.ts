@@ -1,7 +1,7 @@
 /** The one door for mutations: admits them while the gate is open, and finds out what became of those whose answer was lost. */
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
-import {COPY_SERVES, copyOf, type CurrentRoot} from './generations/current-root.ts';
+import {COPY_SERVES, copyOf, type CurrentRoot} from './tables/current-root.ts';
 
 // How long a serving thread retries a request while a mount dies.
 

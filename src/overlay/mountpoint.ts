@@ -1,6 +1,6 @@
 /** Prepares the overlay's mount point: free of stale mounts, empty, and closed to writes while nothing is mounted on it (P9). */
 import path from 'node:path';
-import {run} from '../programs/command.ts';
+import {run} from '../subprocess/command.ts';
 import {findMount, prepareMountPoint, takeAway} from '../gluster/mount-point.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
 

@@ -8,12 +8,12 @@ import {resolveMountpoint} from '../fuse/device.ts';
 import {mountSession, type Session, type SessionStats} from '../fuse/session.ts';
 import {type JournalRecord} from '../journal/format.ts';
 import {type MountedRoot} from '../posix/mount.ts';
-import {isValidationMessage, type Validation, ValidationDesk} from './validation/asking.ts';
+import {isValidationMessage, type Validation, ValidationDesk} from './validation/validator-client.ts';
 import {type CacheTimes} from './context.ts';
-import {CopyView} from '../copy/view.ts';
-import {copyGeneration, copyOf, type CurrentRoot} from './generations/current-root.ts';
+import {CopyView} from '../mirror/reader.ts';
+import {copyGeneration, copyOf, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
-import {DIRECTORIES_MAX} from './caches/directory-cache.ts';
+import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
 import {noteNameMade} from './caches/freshness.ts';
 import {GenerationRoot, NextRoot} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
@@ -21,16 +21,16 @@ import {S_IFDIR} from './tables/identity.ts';
 import {ROOT_NODE} from './tables/inode-layout.ts';
 import {pathOf} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
-import {type OverlayPlaces, placesOfTables} from './killed-overlay.ts';
-import {fillTables, type LeftOverlay, recordsOfTables} from './left-overlay.ts';
+import {type OverlayPlaces, placesOfTables} from './handover/recovered-state.ts';
+import {fillTables, type LeftOverlay, recordsOfTables} from './handover/saved-state.ts';
 import {type LocksAre} from './generations/root-protocol.ts';
 import {listLocks, type LocalLock} from './locks/list-locks.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
-import {createSharedState, openTables, type SharedState, type Tables} from './tables/shared-state.ts';
+import {createSharedState, openTables, type SharedState, type Tables} from './shared-state.ts';
 import {type VersionTable} from './tables/version-table.ts';
 import {VirtualPin} from './virtual/virtual-pin.ts';
-import {type EchoOverlay, type KnownFile} from '../echo/echo.ts';
-import {admitEcho} from './with-echo.ts';
+import {type EchoOverlay, type KnownFile} from '../inotify/replay.ts';
+import {admitEcho} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 // Options of `mountOverlay`.
@@ -47,7 +47,7 @@ export interface OverlayOptions {
 	/** For classes of requests that have a deadline of their own. */
 	readonly deadlines?: Deadlines;
 	readonly workers?: number;
-	/** Directory of this node's verified copy (src/copy/). Without it, no copy is served. */
+	/** Directory of this node's verified copy (src/mirror/). Without it, no copy is served. */
 	readonly copyDirectory?: string;
 	/** How long the kernel may cache attributes of the backing's files. Default 800. */
 	readonly attrTimeoutMs?: number;

@@ -6,10 +6,10 @@ import {setThreadGroups} from '../posix/credentials.ts';
 import {encodeInvalInode} from '../fuse/wire/notify.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {write} from '../posix/files.ts';
-import {type ValidationMessage} from './validation/asking.ts';
+import {type ValidationMessage} from './validation/validator-client.ts';
 import {createFilesystem} from './filesystem.ts';
 import {Freshness} from './caches/freshness.ts';
-import {openTables} from './tables/shared-state.ts';
+import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
 /** A request that waits for another mount tries again and again. */

@@ -1,7 +1,7 @@
 /** Data and messages between the main thread and the FUSE worker threads. */
 import {type CacheTimes} from './context.ts';
 import {type ControlWord} from './virtual/sentinels.ts';
-import {type SharedState} from './tables/shared-state.ts';
+import {type SharedState} from './shared-state.ts';
 
 /** Each worker thread gets this from overlay.ts. */
 export interface OverlayWorkerData {

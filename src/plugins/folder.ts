@@ -4,7 +4,7 @@
  */
 import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
-import {checkPatterns} from '../globs.ts';
+import {checkPatterns} from '../util/globs.ts';
 import {resolveTrustedPath} from './trusted-path.ts';
 
 export interface PluginFile {

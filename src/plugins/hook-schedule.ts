@@ -2,7 +2,7 @@
  * Decides when a hook runs. Changes within its delay belong to one run, changes during a run to the next, and a failed run is repeated.
  * Pure, except for the look at the tree, which the caller makes.
  */
-import {matcherOf, patternsOfDirectories} from '../globs.ts';
+import {matcherOf, patternsOfDirectories} from '../util/globs.ts';
 
 /** By path (bytes in latin1, from the root): a text that changes when the file does. */
 export type Stamps = ReadonlyMap<string, string>;

@@ -5,8 +5,8 @@
 import {mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {open, rename, stat} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
-import {matcherOf} from '../globs.ts';
-import {confine} from '../programs/confined.ts';
+import {matcherOf} from '../util/globs.ts';
+import {confine} from '../subprocess/sandbox.ts';
 import {
 	patternsOfCommand,
 	type PluginFile,

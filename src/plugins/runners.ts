@@ -1,8 +1,8 @@
 /** Runs validators: a command once for each content, a module in a process that stays and gets one content after the other. */
 import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
-import {checkPatterns} from '../globs.ts';
-import {confine, type Confined, type ConfinedEnd} from '../programs/confined.ts';
+import {checkPatterns} from '../util/globs.ts';
+import {confine, type Confined, type ConfinedEnd} from '../subprocess/sandbox.ts';
 import {patternsOfCommand, type PluginFile} from './folder.ts';
 import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
 import {accessProblem, suffixBelow} from './validator-access.ts';

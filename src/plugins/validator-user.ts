@@ -1,7 +1,7 @@
 /** The account that validators run as, and their access to the tree. (ADR-0035) */
 import {chmodSync, chownSync, mkdirSync} from 'node:fs';
 import {describeError} from '../errors.ts';
-import {run} from '../programs/command.ts';
+import {run} from '../subprocess/command.ts';
 
 /**
  * No account has these IDs: Debian policy reserves 65000 to 65533, and systemd does not allocate 65520 to 65533. `nobody` is

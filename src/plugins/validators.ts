@@ -1,5 +1,5 @@
 /** The validators of a folder: loaded, replaced when their files change, and asked about contents. */
-import {matcherOf} from '../globs.ts';
+import {matcherOf} from '../util/globs.ts';
 import {pathText} from '../journal/log.ts';
 import {type Folder, type PluginFile, type PluginProblem, readFolder} from './folder.ts';
 import {

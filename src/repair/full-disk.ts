@@ -4,9 +4,9 @@
  * back instead of healing it, and removed files return. (observed; docs/adr/0057)
  */
 import {statfsSync} from 'node:fs';
-import {type Node} from '../heal/node.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {reasonFor} from '../membership/reasons.ts';
-import {repeat} from '../repeat.ts';
+import {repeat} from '../util/repeat.ts';
 
 const TURNS = {everyMs: 200, share: 5, restMaxMs: 2000};
 /** The same while there is so much room that hardly anything fills the disk within a second. */

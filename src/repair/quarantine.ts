@@ -19,8 +19,8 @@ import path from 'node:path';
 import {type Backing} from '../backing/backing.ts';
 import {writeArchive} from '../backup/archive.ts';
 import {HekafsError} from '../errors.ts';
-import {type Node} from '../heal/node.ts';
-import {MACHINERY} from '../heal/store.ts';
+import {type Node} from '../heal/controller-state.ts';
+import {MACHINERY} from '../heal/metadata.ts';
 import {encodeJson} from '../membership/decode.ts';
 import {
 	isItemId,

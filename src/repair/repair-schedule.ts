@@ -2,15 +2,15 @@
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {BrickLog} from '../gluster/brick-log.ts';
-import {mendHalfMade, RUNNING_MIN_AGE_MS} from '../gluster/cut-changes.ts';
+import {mendHalfMade, RUNNING_MIN_AGE_MS} from '../gluster/dirty-flags.ts';
 import {brickLogIn, type GlusterPorts} from '../heal/gluster-ports.ts';
-import {type Loop} from '../heal/loop.ts';
-import {type Node} from '../heal/node.ts';
+import {type Loop} from '../heal/controller.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {sleep} from '../heal/ports.ts';
 import {pathText} from '../journal/log.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
-import {repeat} from '../repeat.ts';
+import {repeat} from '../util/repeat.ts';
 import {Quarantine, Staging} from './quarantine.ts';
 import {GlusterRepair} from './single-bricks.ts';
 import {

@@ -10,10 +10,10 @@ import {clientName, countingVolfile, singleVolfile} from '../gluster/volfile.ts'
 import {type TlsFiles} from '../keys/key-store.ts';
 import {filesOf} from '../journal/journal.ts';
 import {type GenerationMount} from '../heal/ports.ts';
-import {MACHINERY} from '../heal/store.ts';
+import {MACHINERY} from '../heal/metadata.ts';
 import {readJournals} from '../journal/follower.ts';
 import {pathText} from '../journal/log.ts';
-import {FormerNames} from '../journal/names.ts';
+import {FormerNames} from '../journal/rename-tracking.ts';
 import {formatVector, type VersionVector} from '../journal/vector.ts';
 import {CopyVersions, type KnownBy} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';

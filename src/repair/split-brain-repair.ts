@@ -8,8 +8,8 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 import {describeError} from '../errors.ts';
-import {seesAll} from '../heal/look.ts';
-import {type Node} from '../heal/node.ts';
+import {seesAll} from '../heal/probe.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {type GenerationMount} from '../heal/ports.ts';
 import {
 	blameEachOther,

@@ -8,7 +8,7 @@ import {MAX_SOCKET_PATH_BYTES} from '../http/unix-socket.ts';
 import {type Deadlines} from '../overlay/deadlines.ts';
 import {type FailurePolicy} from '../plugins/validators.ts';
 import {type SplitBrainPolicy} from '../repair/split-brain.ts';
-import {renderRows} from '../text-table.ts';
+import {renderRows} from '../util/text-table.ts';
 import {applySources, configFileOf, noteFlags, type Setting} from './config-sources.ts';
 import {type BackendConfig, type ListenAddress, usageErrorOf} from './config-values.ts';
 import {daemonCommand, type Flags} from './daemon-command.ts';

@@ -1,5 +1,5 @@
 /** Presents the keyring's records as lines of the audit log. */
-import {type MemberLog} from '../http/carry-out-control.ts';
+import {type MemberLog} from '../http/control-handlers.ts';
 import {type KeyStore} from '../keys/key-store.ts';
 import {type MemberLine} from '../journal/log.ts';
 import {fingerprintOf, type Keyring, type KeyRecord} from '../membership/keyring.ts';

@@ -2,7 +2,7 @@
 import {hostname} from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {HekafsError} from '../errors.ts';
-import {type Node} from '../heal/node.ts';
+import {type Node} from '../heal/controller-state.ts';
 import {type PeerClient} from '../http/peer-client.ts';
 import {type KeyStore} from '../keys/key-store.ts';
 import {isAddress} from '../membership/address.ts';

@@ -1,10 +1,10 @@
 /** The new node's side of `hfs_config join`: presents the token to its issuer, installs the keyring, and waits for the mount. */
 import {errorCodeOf, HekafsError} from '../errors.ts';
-import {whileBusy} from '../heal/change/changes.ts';
+import {whileBusy} from '../heal/reconfigure/coordinator.ts';
 import {holdsInitialTreeOnly} from '../heal/initialise.ts';
-import {type Loop} from '../heal/loop.ts';
+import {type Loop} from '../heal/controller.ts';
 import {sleep} from '../heal/ports.ts';
-import {dropBrick, whereKept} from '../heal/serving.ts';
+import {dropBrick, whereKept} from '../heal/local-brick.ts';
 import {type ControlContext} from '../http/control.ts';
 import {parseJoinReply, PEER_PATHS} from '../http/peer-requests.ts';
 import {FIRST_EPOCH} from '../membership/ids.ts';

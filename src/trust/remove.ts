@@ -1,6 +1,6 @@
 /** Revokes a member's keys: on `hfs_config remove`, and when the member was detached from glusterd's pool. */
 import {HekafsError} from '../errors.ts';
-import {type Changes} from '../heal/change/changes.ts';
+import {type Changes} from '../heal/reconfigure/coordinator.ts';
 import {type ControlContext, type ControlResult} from '../http/control.ts';
 import {PEER_PATHS} from '../http/peer-requests.ts';
 import {type NodeUuid} from '../membership/ids.ts';

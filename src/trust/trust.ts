@@ -1,7 +1,7 @@
 /** Connects the operations on the keyring to hfs_config, to other nodes' requests, and to the background work of hekafsd. */
 import {HekafsError, inOneLine} from '../errors.ts';
-import {type Changes} from '../heal/change/changes.ts';
-import {type Loop} from '../heal/loop.ts';
+import {type Changes} from '../heal/reconfigure/coordinator.ts';
+import {type Loop} from '../heal/controller.ts';
 import {
 	type ControlContext,
 	type ControlResult,

@@ -1,6 +1,6 @@
 /** The real heal code: what a server's brick goes through while its hekafsd takes part in a change, and the loop turns as ever. */
 import test from 'ava';
-import {prepare, startBrick} from '../../src/heal/serving.ts';
+import {prepare, startBrick} from '../../src/heal/local-brick.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {EPOCH} from '../support/founded-cluster.ts';
 import {FS, NOW, setOf, uuidOf} from '../support/sets.ts';

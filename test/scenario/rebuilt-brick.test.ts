@@ -38,7 +38,11 @@ test('a server that has left for a new brick joins again, though it failed at fi
 	cluster.startDaemon(cluster.machine(3));
 	await run.rest();
 	t.is(await nextOf(run, 3), 'rebuild-brick');
-	t.is(await endOf(run, cluster.daemon(3).changes.rebuild(SILENT)), 'done', 'as repair/brick-ages.ts does');
+	t.is(
+		await endOf(run, cluster.daemon(3).changes.rebuild(SILENT)),
+		'done',
+		'as repair/rollback-detector.ts does',
+	);
 	await run.rest();
 	t.deepEqual(run.servers(), [1, 2, 3]);
 	t.is(await nextOf(run, 3), 'none');

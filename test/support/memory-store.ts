@@ -1,6 +1,6 @@
 /** A Store over bricks in memory, or over one of its own: the calls that heal/ makes on a mounted filesystem. */
 import {HekafsError} from '../../src/errors.ts';
-import {type Store} from '../../src/heal/store.ts';
+import {type Store} from '../../src/heal/metadata.ts';
 import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Entry} from './memory-bricks.ts';

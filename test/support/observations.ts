@@ -1,5 +1,5 @@
 /** What a planner sees on node n of a cluster of four, all well; tests change one thing at a time. */
-import {type ClusterObservation} from '../../src/heal/change/plan.ts';
+import {type ClusterObservation} from '../../src/heal/reconfigure/plan.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type NodeState} from '../../src/membership/node-state.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';

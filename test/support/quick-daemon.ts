@@ -1,17 +1,17 @@
 /** hekafsd over the fast model: its turns, the changes that it carries out, and how it settles what was cut off. */
-import {chooseCorrection, type Correction} from '../../src/heal/correct.ts';
+import {chooseCorrection, type Correction} from '../../src/heal/reconcile.ts';
 import {type Decision} from '../../src/heal/decide.ts';
-import {retiredState} from '../../src/heal/adopt.ts';
+import {retiredState} from '../../src/heal/switch-mount.ts';
 import {
 	type ClusterObservation,
 	type Plan,
 	planCompletion,
 	type PlanResult,
 	type Step,
-} from '../../src/heal/change/plan.ts';
-import {planJoin} from '../../src/heal/change/plan-serve.ts';
-import {planRetire} from '../../src/heal/change/plan-retire.ts';
-import {exportedSet} from '../../src/heal/serving.ts';
+} from '../../src/heal/reconfigure/plan.ts';
+import {planJoin} from '../../src/heal/reconfigure/plan-serve.ts';
+import {planRetire} from '../../src/heal/reconfigure/plan-retire.ts';
+import {exportedSet} from '../../src/heal/local-brick.ts';
 import {type SetChange} from '../../src/membership/change.ts';
 import {nextEpoch, type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';

@@ -2,10 +2,10 @@
 import {type SetChange} from '../../src/membership/change.ts';
 import {hasServer, sameSet, type ServerSet, setIdOf} from '../../src/membership/server-set.ts';
 import {afterAccepts, type Answer, type Answers, vote} from '../../src/membership/vote.ts';
-import {exportedSet} from '../../src/heal/serving.ts';
-import {verifiedState} from '../../src/heal/adopt.ts';
+import {exportedSet} from '../../src/heal/local-brick.ts';
+import {verifiedState} from '../../src/heal/switch-mount.ts';
 import {type BlameQuestion, type Question} from '../../src/heal/ports.ts';
-import {type Step} from '../../src/heal/change/plan.ts';
+import {type Step} from '../../src/heal/reconfigure/plan.ts';
 import {type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {judge, type Verdict} from '../../src/membership/verdict.ts';
 import {markerRead, recordOf} from './sets.ts';

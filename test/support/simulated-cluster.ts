@@ -2,7 +2,7 @@
  * A cluster in memory that runs the real heal/ code: machines, their daemons, the network between them, and writers on
  * every node. What the writers are told and what they read back is checked as it happens.
  */
-import {type Findings} from '../../src/heal/change/changes.ts';
+import {type Findings} from '../../src/heal/reconfigure/coordinator.ts';
 import {HekafsError} from '../../src/errors.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type PeerAnswer} from '../../src/membership/peer-answer.ts';

@@ -1,10 +1,10 @@
 /** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
-import {AllReady} from '../../src/heal/all-ready.ts';
-import {Changes, type Findings} from '../../src/heal/change/changes.ts';
-import {areHealthy, type Knowledge, setsIn} from '../../src/heal/knowledge.ts';
-import {Loop} from '../../src/heal/loop.ts';
-import {Node} from '../../src/heal/node.ts';
-import {PeerHandler} from '../../src/heal/change/peer-handler.ts';
+import {AllReady} from '../../src/heal/readiness.ts';
+import {Changes, type Findings} from '../../src/heal/reconfigure/coordinator.ts';
+import {areHealthy, type Knowledge, setsIn} from '../../src/heal/cluster-view.ts';
+import {Loop} from '../../src/heal/controller.ts';
+import {Node} from '../../src/heal/controller-state.ts';
+import {PeerHandler} from '../../src/heal/reconfigure/peer-handler.ts';
 import {
 	type GenerationMount,
 	type PeerRequest,

@@ -4,8 +4,8 @@ import {fileURLToPath} from 'node:url';
 import test from 'ava';
 import {documentedCommands} from '../../native-tests/support/documented.ts';
 import {CATALOGUE, FINDING_CODES} from '../../src/doctor/finding.ts';
-import {leafCommands, type CommandModel, type OptionModel} from '../../src/commands/manual/model.ts';
-import {configModel, daemonModel} from '../../src/commands/manual/pages.ts';
+import {leafCommands, type CommandModel, type OptionModel} from '../../src/cli/manual/model.ts';
+import {configModel, daemonModel} from '../../src/cli/manual/pages.ts';
 import {REASON_CODES} from '../../src/membership/reason.ts';
 
 // This file runs as dist/test/unit/documents.test.js.

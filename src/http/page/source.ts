@@ -1,5 +1,5 @@
 /** The data of this node's status page: the report, the markers, the progress of heals, the last changes. */
-import {type Look} from '../../heal/look.ts';
+import {type Look} from '../../heal/probe.ts';
 import {type LogLine, pathText} from '../../journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {type StatusReport} from '../../membership/report.ts';

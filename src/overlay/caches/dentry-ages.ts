@@ -2,7 +2,7 @@
  * When the kernel last got a name of a file. If it looks the name up again while its dentry is still valid, a process is about to make that
  * name or to rename to it, or has got ESTALE. Then the servers must say whether the name exists. (ADR-0071)
  */
-import {msSince} from '../../steady-clock.ts';
+import {msSince} from '../../util/steady-clock.ts';
 import {ASKER_MASK, ASKER_SHIFT, FLAGS, TOLD_AT, WORDS} from '../tables/inode-layout.ts';
 
 /**

@@ -3,7 +3,7 @@
  * Locks are flock(2), fcntl(2), and operations that scripts use as locks: making a name that must not exist, and renaming. (ADR-0040)
  */
 import {SharedLock} from '../tables/shared-lock.ts';
-import {msSince, steadyMs} from '../../steady-clock.ts';
+import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
 const LOCK = 0;
 /** Counts the locks that were taken. */

@@ -17,7 +17,7 @@ import {
 	type HandleBuffers,
 } from '../tables/handle-layout.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
-import {msSince, steadyMs} from '../../steady-clock.ts';
+import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
 /** After this time a handle gets a descriptor, so that its file can be read after another node has removed it. */
 const DUE_MS = 50;

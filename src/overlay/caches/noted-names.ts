@@ -1,5 +1,5 @@
 /** Names about which a thread has noted something a moment ago, in memory that all threads share. */
-import {msSince} from '../../steady-clock.ts';
+import {msSince} from '../../util/steady-clock.ts';
 import {type Freshness} from './freshness.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
 

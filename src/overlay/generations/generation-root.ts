@@ -4,7 +4,7 @@ import {Worker} from 'node:worker_threads';
 import {HekafsError} from '../../errors.ts';
 import {errnoName} from '../../posix/errno.ts';
 import {type MountedRoot} from '../../posix/mount.ts';
-import {type CurrentRoot} from './current-root.ts';
+import {type CurrentRoot} from '../tables/current-root.ts';
 import {
 	ASKED,
 	ENDED,
@@ -15,7 +15,7 @@ import {
 	STOP_CELLS,
 	SUPERSEDED,
 } from './root-protocol.ts';
-import {type SharedState} from '../tables/shared-state.ts';
+import {type SharedState} from '../shared-state.ts';
 
 /** This file's own extension: `.js` when built. */
 const MODULE = new URL(`root-thread${extname(import.meta.url)}`, import.meta.url);

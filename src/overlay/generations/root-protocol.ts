@@ -1,6 +1,6 @@
 /** Messages between the main thread and the thread of a generation's root. */
 import {type MountedRoot} from '../../posix/mount.ts';
-import {type SharedState} from '../tables/shared-state.ts';
+import {type SharedState} from '../shared-state.ts';
 
 /** States of the stop cell. */
 export const RUN = 0;

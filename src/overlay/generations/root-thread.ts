@@ -9,13 +9,13 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close} from '../../posix/files.ts';
 import {type MountedRoot, openMountedRoot} from '../../posix/mount.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
-import {steadyMs} from '../../steady-clock.ts';
-import {Bindings} from './bindings.ts';
+import {steadyMs} from '../../util/steady-clock.ts';
+import {Bindings} from '../reopen-handles.ts';
 import {BrickConnections} from '../locks/brick-connections.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {LockKeeper} from '../locks/lock-keeper.ts';
-import {NewLocks} from '../locks/new-locks.ts';
-import {Nodes, statDescriptor} from '../nodes.ts';
+import {LockKeeper} from '../locks/reclaim.ts';
+import {NewLocks} from '../locks/grace-period.ts';
+import {Nodes, statDescriptor} from '../inode-resolver.ts';
 import {pathOf} from '../tables/inode-table.ts';
 import {
 	ASKED,
@@ -27,7 +27,7 @@ import {
 	RUN,
 	SUPERSEDED,
 } from './root-protocol.ts';
-import {openTables} from '../tables/shared-state.ts';
+import {openTables} from '../shared-state.ts';
 
 /**
  * How long a retired descriptor stays open for a thread that has just read its number. Deadlines are shorter, so that thread has long made

@@ -6,11 +6,11 @@ import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, read} from '../../posix/files.ts';
 import {cstring, type CString} from '../../posix/libc.ts';
 import {ClientSockets} from '../../gluster/client-sockets.ts';
-import {type CurrentRoot} from '../generations/current-root.ts';
+import {type CurrentRoot} from '../tables/current-root.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {type Nodes} from '../nodes.ts';
+import {type Nodes} from '../inode-resolver.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
-import {msSince, steadyMs} from '../../steady-clock.ts';
+import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
 const LOCK = 0;
 const GENERATION = 1;

@@ -23,7 +23,7 @@ import {
 } from '../tables/handle-layout.ts';
 import {SharedLock} from '../tables/shared-lock.ts';
 import {Slab} from '../tables/slab.ts';
-import {type HeldLocks} from './held-locks.ts';
+import {type HeldLocks} from '../tables/held-locks.ts';
 import {decodeLocks} from './lock-ranges.ts';
 
 /** A lock that a client on this node holds or waits for. */

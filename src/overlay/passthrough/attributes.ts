@@ -17,12 +17,12 @@ import {readlinkat} from '../../posix/names.ts';
 import {getxattr, isOfUsers, listxattr, removexattr, setxattr, XATTR_SIZE_MAX} from '../../posix/xattr.ts';
 import {type Context} from '../context.ts';
 import {type Freshness} from '../caches/freshness.ts';
-import {notReady} from '../generations/bindings.ts';
+import {notReady} from '../reopen-handles.ts';
 import {isLost, repeatable} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {MOVED, pathOfDescriptor, reopen, statDescriptor, statKept} from '../nodes.ts';
-import {dropSetIds} from './set-ids.ts';
+import {MOVED, pathOfDescriptor, reopen, statDescriptor, statKept} from '../inode-resolver.ts';
+import {dropSetIds} from '../set-ids.ts';
 
 // Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).
 

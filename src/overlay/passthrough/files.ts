@@ -6,17 +6,17 @@ import {close, fdatasync, fsync, O, openat} from '../../posix/files.ts';
 import {cstring} from '../../posix/libc.ts';
 import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {STATX} from '../../posix/statx.ts';
-import {asCaller} from './as-caller.ts';
+import {asCaller} from '../as-caller.ts';
 import {checkName, type Context} from '../context.ts';
-import {notReady} from '../generations/bindings.ts';
+import {notReady} from '../reopen-handles.ts';
 import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
-import {reopen, statDescriptor} from '../nodes.ts';
-import {dropSetIds} from './set-ids.ts';
+import {reopen, statDescriptor} from '../inode-resolver.ts';
+import {dropSetIds} from '../set-ids.ts';
 
 type FileOperations = Pick<
 	FilesystemOps,

@@ -3,7 +3,7 @@ import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/file
 import {close, dup, O} from '../../posix/files.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {type ByteLock, F, flock, LOCK, ofdGetLock, ofdSetLock} from '../../posix/locks.ts';
-import {notReady} from '../generations/bindings.ts';
+import {notReady} from '../reopen-handles.ts';
 import {type Context} from '../context.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {applyLock, conflicts, decodeLocks, encodeLocks, overlaps} from '../locks/lock-ranges.ts';

@@ -16,13 +16,13 @@ import {
 } from '../../posix/names.ts';
 import {openOrCreate} from '../../backing/open-or-create.ts';
 import {stateFrom, STATX} from '../../posix/statx.ts';
-import {asCaller} from './as-caller.ts';
+import {asCaller} from '../as-caller.ts';
 import {checkName, type Context} from '../context.ts';
-import {type CurrentRoot} from '../generations/current-root.ts';
+import {type CurrentRoot} from '../tables/current-root.ts';
 import {type Guard, isLost, type MutationFate, NOT_DONE, pause, UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODE} from '../tables/inode-layout.ts';
-import {type Nodes, statDescriptor} from '../nodes.ts';
+import {type Nodes, statDescriptor} from '../inode-resolver.ts';
 
 // Answers a LOOKUP in the backing.
 

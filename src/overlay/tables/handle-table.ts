@@ -1,6 +1,6 @@
 /** Open handles, shared by all threads: number -> descriptor, generation and node. Pins keep a descriptor open during a call. */
 import {O} from '../../posix/files.ts';
-import {msSince, steadyMs} from '../../steady-clock.ts';
+import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {
 	BLOCK,
 	BUCKETS,

@@ -1,5 +1,5 @@
 /** The inodes that the kernel knows: node number <-> inode of the backing and its last known name; shared by all threads. */
-import {msSince} from '../../steady-clock.ts';
+import {msSince} from '../../util/steady-clock.ts';
 import {type Identity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
 	addLookups,

@@ -9,16 +9,16 @@ import {O} from '../../posix/files.ts';
 import {F} from '../../posix/locks.ts';
 import {RENAME} from '../../posix/names.ts';
 import {STATX} from '../../posix/statx.ts';
-import {type Asking} from './asking.ts';
-import {type Committing} from './committing.ts';
+import {type Asking} from './validator-client.ts';
+import {type Committing} from './staged-writes.ts';
 import {type Guard, repeatable} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
 import {S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {opensForWriting} from '../mutating.ts';
-import {type Sources} from './sources.ts';
+import {type Sources} from './read-content.ts';
 import {type StagedFile} from './staged-file.ts';
-import {type StagingTable} from './staging-table.ts';
+import {type StagingTable} from '../tables/staging-table.ts';
 
 // RENAME, LINK, MKNOD of validated paths: the content is validated before it gets the name.
 

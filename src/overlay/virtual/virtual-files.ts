@@ -15,7 +15,7 @@ import {ERRNO} from '../../posix/errno.ts';
 import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
-import {type Board} from './board.ts';
+import {type Board} from '../tables/status-buffer.ts';
 import {isGlusterMetaName, isVirtualName} from '../context.ts';
 import {type Guard} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';

@@ -7,7 +7,7 @@ import {connectionAt} from '../../fuse/device.ts';
 import {close, O} from '../../posix/files.ts';
 import {AT_FDCWD, cstring} from '../../posix/libc.ts';
 import * as pooled from '../../posix/pooled.ts';
-import {repeat} from '../../repeat.ts';
+import {repeat} from '../../util/repeat.ts';
 import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 /** How often to check that the overlay is still mounted. */

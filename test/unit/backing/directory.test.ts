@@ -21,7 +21,7 @@ import {type Backing, entriesOf, openBacking} from '../../../src/backing/backing
 import {BackingDirectory} from '../../../src/backing/directory.ts';
 
 const T = {timeoutMs: 30_000};
-/** Longer than `SETTLED_AFTER_MS` in src/backing/remembered.ts. */
+/** Longer than `SETTLED_AFTER_MS` in src/backing/read-cache.ts. */
 const SETTLED_MS = 2500;
 
 test('states: each path gets its own answer: in several directories, odd names, what is missing, links not followed', async t => {

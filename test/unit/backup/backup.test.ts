@@ -2,7 +2,7 @@
 import test from 'ava';
 import {compressionOf, membersProblems} from '../../../src/backup/archive.ts';
 import {type DigestedFile, planRestore, type Tree} from '../../../src/backup/restore-plan.ts';
-import {differing, innermost, type FileKind} from '../../../src/backup/tree-look.ts';
+import {differing, innermost, type FileKind} from '../../../src/backup/scan.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 test('the name of an archive tells how it is compressed, and a version of a file is none', t => {

@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {IdentityWatch, isStateOf} from '../../../src/daemon/identity.ts';
 import {NodeStateStore} from '../../../src/heal/node-state-store.ts';
-import {Node, type Ports} from '../../../src/heal/node.ts';
+import {Node, type Ports} from '../../../src/heal/controller-state.ts';
 import {type NodeState} from '../../../src/membership/node-state.ts';
 import {setIdOf} from '../../../src/membership/server-set.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';

@@ -1,6 +1,6 @@
 /** Whether systemd ends hekafsd only to start it again. */
 import test from 'ava';
-import {isRestartAmong, unitIn} from '../../../src/daemon/renewal.ts';
+import {isRestartAmong, unitIn} from '../../../src/daemon/reload.ts';
 
 test('the job of the unit says what comes after the end', t => {
 	t.true(isRestartAmong('1817 hekafsd.service restart running\n'));

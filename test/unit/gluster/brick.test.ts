@@ -3,7 +3,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {brickFailure, startBrick} from '../../../src/gluster/brick.ts';
-import {runHere, runThrough} from '../../../src/programs/command.ts';
+import {runHere, runThrough} from '../../../src/subprocess/command.ts';
 
 const BRICK = {directory: '/srv/brick', port: 24_100, logFile: '/var/log/hekafs/brick.log'};
 

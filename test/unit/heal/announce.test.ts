@@ -1,9 +1,9 @@
 /** Before writers wait for a change, all nodes make ready for it; who does not answer holds nobody up for long. */
 import test from 'ava';
-import {AllReady} from '../../../src/heal/all-ready.ts';
-import {type ChangeContext, runStep} from '../../../src/heal/change/steps.ts';
-import {type Node} from '../../../src/heal/node.ts';
-import {PeerHandler} from '../../../src/heal/change/peer-handler.ts';
+import {AllReady} from '../../../src/heal/readiness.ts';
+import {type ChangeContext, runStep} from '../../../src/heal/reconfigure/steps.ts';
+import {type Node} from '../../../src/heal/controller-state.ts';
+import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
 import {type PeerRequest} from '../../../src/heal/ports.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {FakeClock} from '../../support/fake-clock.ts';

@@ -1,6 +1,6 @@
 import test from 'ava';
 import {decide, type Facts, SILENCE_TOLERATED_MS} from '../../../src/heal/decide.ts';
-import {FAILURE_TOLERATED_MS, type Look} from '../../../src/heal/look.ts';
+import {FAILURE_TOLERATED_MS, type Look} from '../../../src/heal/probe.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
 import {type MarkerRead} from '../../../src/membership/marker.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';

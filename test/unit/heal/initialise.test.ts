@@ -1,7 +1,7 @@
 import test from 'ava';
 import {holdsInitialTreeOnly, initialise} from '../../../src/heal/initialise.ts';
 import {initialTree, type InitialFile} from '../../../src/heal/initial-tree.ts';
-import {type Store} from '../../../src/heal/store.ts';
+import {type Store} from '../../../src/heal/metadata.ts';
 import {FS, serverOf, uuidOf} from '../../support/sets.ts';
 import {atOnce, type Carry, memoryStore, MemoryTree} from '../../support/memory-store.ts';
 

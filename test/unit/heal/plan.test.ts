@@ -4,9 +4,9 @@ import {
 	describeStep,
 	type PlanResult,
 	type Step,
-} from '../../../src/heal/change/plan.ts';
-import {planFound, planJoin, planServe} from '../../../src/heal/change/plan-serve.ts';
-import {planRetire} from '../../../src/heal/change/plan-retire.ts';
+} from '../../../src/heal/reconfigure/plan.ts';
+import {planFound, planJoin, planServe} from '../../../src/heal/reconfigure/plan-serve.ts';
+import {planRetire} from '../../../src/heal/reconfigure/plan-retire.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';
 import {type ServerSet, setIdOf} from '../../../src/membership/server-set.ts';
 import {answerOf, NODES, observationOf, silent, stateOf, withAnswers} from '../../support/observations.ts';

@@ -1,6 +1,6 @@
 import test from 'ava';
-import {type Look} from '../../../src/heal/look.ts';
-import {Switching} from '../../../src/heal/change/switching.ts';
+import {type Look} from '../../../src/heal/probe.ts';
+import {Switching} from '../../../src/heal/reconfigure/switching.ts';
 import {setIdOf} from '../../../src/membership/server-set.ts';
 import {generationOf, markerRead, recordOf, setOf, uuids} from '../../support/sets.ts';
 

@@ -2,7 +2,7 @@
 import {createServer} from 'node:http';
 import {type AddressInfo} from 'node:net';
 import test from 'ava';
-import {exchange} from '../../../src/http-exchange.ts';
+import {exchange} from '../../../src/util/http-exchange.ts';
 
 test('what takes the answer may fail: that ends the exchange, not the process', async t => {
 	const server = createServer((_, response) => void response.write('piece'));

@@ -2,7 +2,7 @@
 import {readFileSync} from 'node:fs';
 import test from 'ava';
 import {parse} from 'yaml';
-import {addUp, createTallyBuffer, Tally} from '../../../src/fuse/tally.ts';
+import {addUp, createTallyBuffer, Tally} from '../../../src/fuse/stats.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {FIGURES, Metrics, type Moment, Refusals} from '../../../src/http/metrics.ts';
 import {type Reason} from '../../../src/membership/reason.ts';

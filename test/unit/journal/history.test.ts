@@ -17,8 +17,8 @@ import {
 	VERSIONS_PER_FILE,
 	VERSIONS_SLACK,
 } from '../../../src/journal/history.ts';
-import {chooseVersion} from '../../../src/http/carry-out-control.ts';
-import {historyText, parseAt} from '../../../src/commands/history.ts';
+import {chooseVersion} from '../../../src/http/control-handlers.ts';
+import {historyText, parseAt} from '../../../src/cli/history.ts';
 import {MemoryJournal, recordOf, stateOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 

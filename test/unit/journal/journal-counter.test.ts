@@ -3,8 +3,8 @@ import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
 import {JournalCounter} from '../../../src/journal/journal-counter.ts';
-import {parseSince, parseUser, logText} from '../../../src/commands/log.ts';
-import {pathFromRoot} from '../../../src/paths.ts';
+import {parseSince, parseUser, logText} from '../../../src/cli/log.ts';
+import {pathFromRoot} from '../../../src/util/paths.ts';
 import {uuidOf} from '../../support/sets.ts';
 
 test('no number is given twice, whatever ends the run', t => {

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {FileVersions} from '../../../src/journal/versions.ts';
 import {JournalFollower} from '../../../src/journal/follower.ts';
-import {JournalKeeper} from '../../../src/journal/keeper.ts';
+import {JournalKeeper} from '../../../src/journal/writer.ts';
 import {
 	chosenLines,
 	isChosen,

@@ -1,7 +1,7 @@
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createGateBuffer, Gate, GATE_LEASE_MS, GateReader} from '../../../src/membership/gate.ts';
-import {steadyS} from '../../../src/steady-clock.ts';
+import {steadyS} from '../../../src/util/steady-clock.ts';
 import {generationOf} from '../../support/sets.ts';
 
 const open = {state: 'open', generation: generationOf(3), epoch: 2, degraded: true, unhealed: true} as const;

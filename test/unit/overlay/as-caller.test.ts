@@ -6,7 +6,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
-import {asCaller} from '../../../src/overlay/passthrough/as-caller.ts';
+import {asCaller} from '../../../src/overlay/as-caller.ts';
 import {setThreadGroups} from '../../../src/posix/credentials.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';

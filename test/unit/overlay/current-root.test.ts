@@ -1,6 +1,6 @@
 /** What the threads share about the current generation. */
 import test from 'ava';
-import {createRootCells, CurrentRoot} from '../../../src/overlay/generations/current-root.ts';
+import {createRootCells, CurrentRoot} from '../../../src/overlay/tables/current-root.ts';
 
 test('new locks are granted in the newest generation, also when the thread of an earlier one says so late', t => {
 	const root = new CurrentRoot(createRootCells());

@@ -8,7 +8,7 @@ import {createFilesystem} from '../../../src/overlay/filesystem.ts';
 import {Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {sentinelNode} from '../../../src/overlay/virtual/sentinels.ts';
-import {createSharedState, openTables} from '../../../src/overlay/tables/shared-state.ts';
+import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';

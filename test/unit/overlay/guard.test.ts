@@ -7,7 +7,7 @@ import {
 	copyGeneration,
 	createRootCells,
 	CurrentRoot,
-} from '../../../src/overlay/generations/current-root.ts';
+} from '../../../src/overlay/tables/current-root.ts';
 import {Guard, NOT_DONE, pause, repeatable, UNKNOWN} from '../../../src/overlay/guard.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';

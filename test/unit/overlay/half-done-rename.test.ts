@@ -6,7 +6,7 @@ import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type Context} from '../../../src/overlay/context.ts';
 import {NOT_DONE, UNKNOWN} from '../../../src/overlay/guard.ts';
-import {statAt} from '../../../src/overlay/nodes.ts';
+import {statAt} from '../../../src/overlay/inode-resolver.ts';
 import {nameOperations} from '../../../src/overlay/passthrough/names.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {cstring} from '../../../src/posix/libc.ts';

@@ -8,7 +8,7 @@ import {
 	type NewHandle,
 } from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
+import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';

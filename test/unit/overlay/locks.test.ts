@@ -5,7 +5,7 @@ import {type AddressInfo, createConnection, createServer, type Socket} from 'nod
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import test from 'ava';
-import {type BindingParts, Bindings} from '../../../src/overlay/generations/bindings.ts';
+import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
 import {
 	BrickConnections,
 	createConnectionCells,
@@ -14,9 +14,9 @@ import {
 import {ClientSockets} from '../../../src/gluster/client-sockets.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {HeldLocks} from '../../../src/overlay/locks/held-locks.ts';
+import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {LockKeeper, type LockKeeperParts} from '../../../src/overlay/locks/lock-keeper.ts';
+import {LockKeeper, type LockKeeperParts} from '../../../src/overlay/locks/reclaim.ts';
 import {letGo, type Locked, moveLocks, takeLocks} from '../../../src/overlay/locks/take-locks.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';

@@ -1,6 +1,6 @@
 /** When a file is opened without asking the backing, and what becomes of such handles. */
 import test from 'ava';
-import {type CurrentRoot} from '../../../src/overlay/generations/current-root.ts';
+import {type CurrentRoot} from '../../../src/overlay/tables/current-root.ts';
 import {createFreshnessCells, Freshness} from '../../../src/overlay/caches/freshness.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';

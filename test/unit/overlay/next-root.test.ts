@@ -4,7 +4,7 @@ import {type Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
 import {NextRoot} from '../../../src/overlay/generations/generation-root.ts';
-import {createSharedState} from '../../../src/overlay/tables/shared-state.ts';
+import {createSharedState} from '../../../src/overlay/shared-state.ts';
 
 const HANDLES = 64;
 const KEPT_FOR_MS = 200;

@@ -6,8 +6,8 @@ import {
 	copyGeneration,
 	createRootCells,
 	CurrentRoot,
-} from '../../../src/overlay/generations/current-root.ts';
-import {type CopyOperations, withCopy} from '../../../src/overlay/generations/copy-operations.ts';
+} from '../../../src/overlay/tables/current-root.ts';
+import {type CopyOperations, withCopy} from '../../../src/overlay/stages/mirror-reads.ts';
 import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';

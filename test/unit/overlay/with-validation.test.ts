@@ -12,9 +12,9 @@ import {
 	Asking,
 	type CommitRequest,
 	type ValidationMessage,
-} from '../../../src/overlay/validation/asking.ts';
-import {CommitRules, createRulesBuffer} from '../../../src/overlay/validation/commit-rules.ts';
-import {Committing} from '../../../src/overlay/validation/committing.ts';
+} from '../../../src/overlay/validation/validator-client.ts';
+import {CommitRules, createRulesBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
+import {Committing} from '../../../src/overlay/validation/staged-writes.ts';
 import {type Guard} from '../../../src/overlay/guard.ts';
 import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
@@ -22,7 +22,7 @@ import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
 import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {type FoundFile, type Sources} from '../../../src/overlay/validation/sources.ts';
+import {type FoundFile, type Sources} from '../../../src/overlay/validation/read-content.ts';
 import {CONTENT_MAX_BYTES} from '../../../src/overlay/validation/staged-file.ts';
 import {
 	createStagingCells,
@@ -30,7 +30,7 @@ import {
 	type StagedRecord,
 	stagedRecordsOf,
 	StagingTable,
-} from '../../../src/overlay/validation/staging-table.ts';
+} from '../../../src/overlay/tables/staging-table.ts';
 import {withValidation} from '../../../src/overlay/validation/with-validation.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 import {O} from '../../../src/posix/files.ts';

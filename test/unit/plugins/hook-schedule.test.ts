@@ -1,6 +1,6 @@
 /** When a hook runs, by a clock that the test moves: delays, what comes meanwhile, retries. */
 import test from 'ava';
-import {patternsOfDirectories} from '../../../src/globs.ts';
+import {patternsOfDirectories} from '../../../src/util/globs.ts';
 import {
 	differencesOf,
 	HookSchedule,

@@ -2,7 +2,7 @@
 import test from 'ava';
 import {type PluginFile} from '../../../src/plugins/folder.ts';
 import {CommandRunner, ModuleRunner, type RunnerJob} from '../../../src/plugins/runners.ts';
-import {type ConfinedEnd, confineThrough} from '../../../src/programs/confined.ts';
+import {type ConfinedEnd, confineThrough} from '../../../src/subprocess/sandbox.ts';
 
 /** The path must pass the ownership check. The file is never executed. */
 const FILE: PluginFile = {name: 'v.mjs', file: '/bin/sh', kind: 'module', stamp: '', settings: new Map()};

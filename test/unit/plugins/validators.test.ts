@@ -5,7 +5,7 @@ import {join} from 'node:path';
 import test from 'ava';
 import {type ValidatorOutcome, type Runner, type ValidatorJob} from '../../../src/plugins/runners.ts';
 import {restAfterFailures, Validator, Validators} from '../../../src/plugins/validators.ts';
-import {type ConfinedEnd, confineThrough} from '../../../src/programs/confined.ts';
+import {type ConfinedEnd, confineThrough} from '../../../src/subprocess/sandbox.ts';
 
 const job = (path: string): ValidatorJob => ({path, content: Buffer.from(''), root: '/'});
 

@@ -1,5 +1,5 @@
 import test from 'ava';
-import {quarantineText, itemText} from '../../../src/commands/quarantine.ts';
+import {quarantineText, itemText} from '../../../src/cli/quarantine.ts';
 import {
 	isItemId,
 	itemId,

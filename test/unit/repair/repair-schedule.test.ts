@@ -1,6 +1,6 @@
 import test from 'ava';
-import {type Loop} from '../../../src/heal/loop.ts';
-import {type Node} from '../../../src/heal/node.ts';
+import {type Loop} from '../../../src/heal/controller.ts';
+import {type Node} from '../../../src/heal/controller-state.ts';
 import {type Quarantine} from '../../../src/repair/quarantine.ts';
 import {BrickLog} from '../../../src/gluster/brick-log.ts';
 import {RepairSchedule} from '../../../src/repair/repair-schedule.ts';

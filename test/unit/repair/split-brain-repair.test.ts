@@ -5,7 +5,7 @@ import {
 	type SingleBricks,
 	SplitBrainRepair,
 } from '../../../src/repair/split-brain-repair.ts';
-import {type Node} from '../../../src/heal/node.ts';
+import {type Node} from '../../../src/heal/controller-state.ts';
 import {type ServerCopy} from '../../../src/repair/split-brain.ts';
 import {type Reason} from '../../../src/membership/reason.ts';
 import {reasonFor} from '../../../src/membership/reasons.ts';

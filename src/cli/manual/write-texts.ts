@@ -1,0 +1,27 @@
+/**
+ * Writes what is made from the programs' commands: manual pages into `man`, completion for bash and zsh into `completion`.
+ * `node dist/src/cli/manual/write-texts.js DIR`, part of the build.
+ */
+import {mkdirSync, writeFileSync} from 'node:fs';
+import {join} from 'node:path';
+import {EXIT} from '../../errors.ts';
+import {completionScript} from '../completion.ts';
+import {configModel, manualPages} from './pages.ts';
+
+const write = (directory: string, texts: Iterable<readonly [name: string, text: string]>): void => {
+	mkdirSync(directory, {recursive: true});
+	for (const [name, text] of texts) writeFileSync(join(directory, name), text);
+};
+
+const [directory] = process.argv.slice(2);
+if (directory === undefined) {
+	process.stderr.write('Usage: write-texts.js DIR\n');
+	process.exitCode = EXIT.usage;
+} else {
+	write(join(directory, 'man'), manualPages());
+	// The names under which the shells look for them.
+	write(join(directory, 'completion'), [
+		['hfs_config', completionScript('bash', configModel())],
+		['_hfs_config', completionScript('zsh', configModel())],
+	]);
+}

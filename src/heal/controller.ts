@@ -1,0 +1,456 @@
+/**
+ * The control loop: looks through the mount, decides, opens or closes the gate, then corrects (I2). Nothing else opens the gate (I1);
+ * heal/controller-state.ts also closes it, for a change.
+ */
+import createDebug from 'debug';
+import {type NodeUuid} from '../membership/ids.ts';
+import {lacksBrick} from '../membership/node-state.ts';
+import {reasonFor} from '../membership/reasons.ts';
+import {type Reason} from '../membership/reason.ts';
+import {type ServerSet, setIdOf} from '../membership/server-set.ts';
+import {BrickWatch, lookThrough, QuorumWatch, seesAll} from './probe.ts';
+import {type Heals, sleep} from './ports.ts';
+import {chooseCorrection, type Correction, correct} from './reconcile.ts';
+import {decide, type Decision, type Facts} from './decide.ts';
+import {HealCounter, type Mend, NO_HEALS} from './heal-counter.ts';
+import {isHealthyBy, type Knowledge, newestOf, otherFilesystem, setToFollow} from './cluster-view.ts';
+import {type Node} from './controller-state.ts';
+import {isOrphaned} from './reconfigure/recover.ts';
+import {Reads, START_GRACE_MS} from './read-source.ts';
+import {exportedSet, isBrickAsItOught, ownServer, stopServing} from './local-brick.ts';
+import {MARKERS_KEPT_MS} from './metadata.ts';
+
+const debug = createDebug('hekafs:heal');
+
+/** How often the loop looks through the mount. */
+const TURN_MS = 500;
+/** The same while all is well. GlusterFS' client itself refuses writes without a quorum, and the bricks those of another server set. */
+const CALM_TURN_MS = 1000;
+/** How long the loop waits after a correction that failed. */
+const RETRY_MS = 2000;
+/** How long, and how often, a command that reports the state looks for a count of the heals. */
+const COUNT_LIMIT_MS = 30_000;
+const COUNT_POLL_MS = 200;
+/** A timer may fire this much too early by the clock of `Ports.now`. */
+const TIMER_EARLY_MS = 20;
+
+export interface LoopOptions {
+	readonly node: Node;
+	readonly knowledge: () => Knowledge;
+	/** Called after each turn, even if nothing has changed. */
+	readonly afterTurn: (decision: Decision) => void;
+	/** Called when nothing is left to be healed. */
+	readonly mend?: Mend;
+}
+
+export class Loop {
+	readonly #options: LoopOptions;
+	readonly #heals: HealCounter;
+	readonly #reads: Reads;
+	/** Cancels the next turn. */
+	#callOff: () => void = () => undefined;
+	/** Cancels the switch of reads to the copy that is due if nothing is mounted soon. */
+	#callOffStart: () => void = () => undefined;
+	#turning: Promise<void> | undefined;
+	#again = false;
+	#stopping = false;
+	#retryAtMs = 0;
+	/** When the last look began; -Infinity: the next turn is to look in any case. */
+	#lookedAtMs = -Infinity;
+	#brickMissed = false;
+	/**
+	 * Whether this node has followed a change by itself, has no locks, and has not been used since. A count of its own would only repeat
+	 * that of the servers, and hold their healing up; so it waits for their word (ADR-0082).
+	 */
+	#isLate = false;
+	/** As in `Knowledge`, at the last round of discovery. */
+	#areServersHealthy = false;
+	readonly #brickWatch = new BrickWatch();
+	readonly #quorumWatch = new QuorumWatch();
+	#upBefore: ReadonlySet<NodeUuid> = new Set();
+	#decision: Decision;
+
+	constructor(options: LoopOptions) {
+		this.#options = options;
+		this.#reads = new Reads(options.node);
+		this.#heals = new HealCounter(options.mend);
+		options.node.switched = () => {
+			this.#heals.disturb(); // A count from another set means nothing.
+			this.#moveGate();
+		};
+		this.#decision = decide(this.#facts());
+	}
+
+	get decision(): Decision {
+		return this.#decision;
+	}
+
+	get heals(): Heals | undefined {
+		return this.#heals.heals;
+	}
+
+	/** As in `Knowledge`. */
+	get notJoined(): Reason | undefined {
+		return this.#options.knowledge().notJoined;
+	}
+
+	/** Whether nothing calls for haste: all is well, or this node is idle and waits for its turn or for the servers' count. */
+	get isCalm(): boolean {
+		const {node} = this.#options;
+		if (node.switching.isDeferred) return true;
+		return (
+			!node.changing &&
+			(this.#decision.health === 'healthy' || (this.#isLate && this.#decision.gate === 'open'))
+		);
+	}
+
+	/** To be called before the start, when there is a mount already: a local directory, or the mount of another hekafsd. */
+	goOn(heals: Heals | undefined): void {
+		const {node} = this.#options;
+		const {current} = node;
+		// Silence counts from now. On a slow machine the start alone may have taken longer than a mount may be silent.
+		node.answeredAtMs = node.ports.now();
+		if (heals === undefined || current?.set === undefined) return;
+		this.#heals.know(heals);
+		this.#upBefore = new Set(current.set.servers.map(({uuid}) => uuid));
+	}
+
+	start(): void {
+		const {node} = this.#options;
+		// The first turn may wait long for a mount; reads don't (P4).
+		this.#reads.begin();
+		this.#callOffStart = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
+			if (!this.#stopping && node.current === undefined) this.#moveGate();
+		});
+		this.nudge();
+	}
+
+	/** Called when discovery has new answers. */
+	learnt(): void {
+		const {node, knowledge} = this.#options;
+		const newest = newestOf(knowledge().sets, node.state?.filesystemId);
+		node.asked ||= knowledge().asked;
+		node.heardEpoch = Math.max(node.heardEpoch, newest?.epoch ?? 0);
+		const {areServersHealthy = false, members} = knowledge();
+		if (members !== undefined) node.clusterSize = members + 1;
+		if (this.#areServersHealthy && !areServersHealthy) this.#heals.hasten();
+		this.#areServersHealthy = areServersHealthy;
+		const pending = node.state?.pending;
+		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
+			node.pendingHeardAtMs = node.ports.now();
+		if (node.acting === undefined) node.switching.heard(knowledge().acting);
+		// A mount of an older set is fenced, and only a look closes the gate (I2).
+		if (areServersHealthy && node.heardEpoch <= (node.current?.set?.epoch ?? 0)) this.#takeTurn();
+		else this.nudge();
+	}
+
+	/** Makes the next turn come soon; never acts from within the caller. */
+	nudge(): void {
+		this.#lookedAtMs = -Infinity;
+		this.#takeTurn();
+	}
+
+	/** Makes a node that defers a change follow it now. */
+	resume(): void {
+		if (!this.#options.node.switching.isDeferred) return;
+		this.#options.node.resume();
+		this.nudge();
+	}
+
+	/** Runs one whole turn now, for `verify` and after a change. */
+	async turnNow(): Promise<Decision> {
+		await this.#turning;
+		this.#options.node.resume();
+		this.#isLate = false;
+		this.nudge();
+		await this.#turning;
+		return this.#decision;
+	}
+
+	/** Counts heals anew. */
+	recount(): void {
+		this.#heals.disturb();
+		this.nudge();
+	}
+
+	/** Counts heals at the next turn. */
+	countSoon(): void {
+		this.#heals.hasten();
+	}
+
+	/**
+	 * Takes turns until the heals are known, or for COUNT_LIMIT_MS.
+	 * @returns the decision made with them
+	 */
+	async untilCounted(): Promise<Decision> {
+		const {node} = this.#options;
+		const sinceMs = node.ports.now();
+		for (;;) {
+			// If the count ends during the turn, the decision of that turn has not used it.
+			const isKnown = this.#heals.isKnown(sinceMs);
+			const decision = await this.turnNow();
+			const canBeCounted = decision.verdict === 'agreed' && node.current?.set !== undefined;
+			if (isKnown || !canBeCounted || node.ports.now() - sinceMs >= COUNT_LIMIT_MS) return decision;
+			await sleep(node.ports, COUNT_POLL_MS);
+		}
+	}
+
+	/** Closes the gate for good. */
+	async stop(): Promise<void> {
+		this.#stopping = true;
+		this.#callOff();
+		this.#callOffStart();
+		this.#moveGate();
+		await this.#turning;
+	}
+
+	/** The correction that this node would make now. */
+	async plannedCorrection(): Promise<Correction> {
+		const {node, knowledge} = this.#options;
+		if (knowledge().notJoined !== undefined) return {kind: 'none'};
+		const {state} = node;
+		const exported = exportedSet(state, node.self);
+		return chooseCorrection({
+			self: node.self,
+			state,
+			brickRunning: await isBrickAsItOught(node),
+			brickFailed: node.problems.has('brick'),
+			brickStuck: this.#brickWatch.isStuck,
+			brickOutdated: state?.brick != null && state.brick.directory === node.outdated,
+			selfHealRunning: exported === undefined || (await node.ports.bricks.selfHealing()),
+			orphaned: isOrphaned(node),
+			newestKnown: setToFollow(knowledge(), state?.filesystemId),
+			mounted: node.current?.set,
+			// A mount that has just answered is alive.
+			mountAlive: node.look?.kind === 'seen' || ((await node.current?.alive()) ?? false),
+			silentForMs: node.silentForMs,
+			quorumBack: this.#quorumWatch.isBack,
+			decision: this.#decision,
+		});
+	}
+
+	#takeTurn(): void {
+		if (this.#stopping) return;
+		if (this.#turning !== undefined) {
+			this.#again = true;
+			return;
+		}
+		this.#callOff();
+		this.#turning = this.#turn().finally(() => {
+			this.#turning = undefined;
+			if (this.#stopping) return;
+			const again = this.#again;
+			this.#again = false;
+			const {node} = this.#options;
+			// A node that defers looks at nothing, and has to notice its first user soon.
+			const restMs =
+				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
+			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
+				again ? this.nudge() : this.#takeTurn(),
+			);
+		});
+	}
+
+	async #turn(): Promise<void> {
+		const {node} = this.#options;
+		if (node.switching.isDeferred) {
+			// Nobody has waited so far: the time for which writers wait, and reads before they go to the copy, begins when this ends.
+			node.ports.gate.waitAnew();
+			node.answeredAtMs = node.ports.now();
+			if (node.isIdle && !node.switching.isDue) return;
+			node.resume();
+		}
+		await this.#probe();
+		this.#brickWatch.turn(node);
+		this.#quorumWatch.looked(node.look);
+		this.#noticeServers();
+		this.#moveGate();
+		void this.#countHeals();
+		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
+	}
+
+	/** Probes the mount in use, unless the last result is recent enough. */
+	async #probe(): Promise<void> {
+		const {node} = this.#options;
+		const mount = node.current;
+		if (mount?.set !== undefined && this.notJoined !== undefined)
+			// The bricks refuse this node, and each probe would cost them a TLS handshake.
+			node.look = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
+		// The time for which writers wait for a mount that fails begins at most a turn before that is seen.
+		else if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
+		else if (mount !== undefined) {
+			this.#lookedAtMs = node.ports.now();
+			const look = await lookThrough(mount, node.askingPaceOf(MARKERS_KEPT_MS));
+			debug('generation %d: %s', mount.generation, look.kind);
+			// Another generation may have come into use meanwhile: the answer of an older one is dropped (I6).
+			if (node.current === mount) {
+				node.look = look;
+				if (look.kind === 'seen' || look.kind === 'local') node.answeredAtMs = node.ports.now();
+				node.switching.looked(look);
+			}
+		}
+	}
+
+	/**
+	 * Waits for a correction, and keeps probing the mount in use meanwhile. The gate's lease would otherwise expire
+	 * during a slow correction, such as the trial mount of a set whose servers do not answer.
+	 */
+	async #whileProbing(correction: Promise<void>): Promise<void> {
+		const {node} = this.#options;
+		const done = correction.then(() => true);
+		while (node.current !== undefined) {
+			if (await Promise.race([done, sleep(node.ports, TURN_MS).then(() => false)])) return;
+			await this.#probe();
+			this.#moveGate();
+		}
+		await done;
+	}
+
+	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
+	get #isLookRecent(): boolean {
+		const {node} = this.#options;
+		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
+		const [lookMs, turnMs] = [node.askingPaceOf(CALM_TURN_MS), node.paceOf(CALM_TURN_MS, 'the cluster')];
+		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
+	}
+
+	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
+	#moveGate(): void {
+		const {node, afterTurn, knowledge} = this.#options;
+		// As a failed mount, this sends reads to the mirror at once.
+		const {notJoined} = knowledge();
+		if (notJoined !== undefined) node.problems.set('mount', notJoined);
+		else if (node.problems.get('mount')?.code === 'not-joined') node.problems.delete('mount');
+		this.#reads.choose();
+		this.#decision = decide(this.#facts());
+		const {gate} = node.ports;
+		// The copy may serve only behind a closed gate, and a read that fails at a refusing one gives up. So reads wait in between.
+		const isHeld =
+			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
+		this.#reads.apply();
+		const changed = gate.set({
+			state: this.#decision.gate,
+			generation: node.current?.generation ?? gate.view().generation,
+			epoch: node.current?.set?.epoch ?? 0,
+			degraded: this.#decision.degraded,
+			unhealed: this.#decision.unhealed,
+		});
+		if (changed || isHeld) {
+			node.expectMount(this.#decision.gate === 'switching');
+			node.ports.log(
+				`gate ${this.#decision.gate}${this.#decision.degraded ? ', degraded' : ''}: ${this.#decision.reasons.map(r => r.text).join('; ') || 'healthy'}`,
+			);
+		}
+		afterTurn(this.#decision);
+	}
+
+	async #correct(): Promise<void> {
+		const {node, knowledge} = this.#options;
+		if (knowledge().notJoined !== undefined) {
+			// A brick that version 0.2 left running would go on serving without TLS.
+			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
+			return;
+		}
+		const correction = await this.plannedCorrection();
+		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // Its client found the servers again.
+		// During a change this node follows when it is told to, or when nobody reports the change any more. One that has deferred is not
+		// told: a node without a brick also follows when another one has verified the new set.
+		const isFollowing =
+			correction.kind === 'adopt' &&
+			node.state?.brick == null &&
+			correction.set.epoch > (node.current?.set?.epoch ?? Infinity);
+		const held = node.busy || (node.switching.underWay && !isOrphaned(node) && !isFollowing);
+		// A brick that has died is started even then. The change itself restarts bricks, so a brick has died only if it is missing at two
+		// turns in a row.
+		const missed = this.#brickMissed;
+		this.#brickMissed = held && correction.kind === 'start-brick' && node.state?.pending != null;
+		// Before this node has asked its peers it does nothing: it may have been away, and a newer set may be in use.
+		if (correction.kind === 'none' || correction.kind === 'rebuild-brick' || !node.asked) return;
+		if (held && !(missed && this.#brickMissed)) return;
+		const run = async (): Promise<void> => correct(node, correction);
+		await this.#whileProbing(held ? run() : node.exclusive(0, run).catch(() => undefined));
+		this.#noticeServers();
+		this.#isLate = isFollowing && !node.ports.overlay.hasLocks();
+		if (node.problems.has('mount') || node.problems.has('brick'))
+			this.#retryAtMs = node.ports.now() + RETRY_MS;
+		else this.#heals.disturb();
+		this.#moveGate();
+		this.#again = true;
+	}
+
+	/** `#areServersHealthy` is what discovery has heard from them. `#isLate` marks an idle node that has just followed a change. */
+	async #countHeals(): Promise<void> {
+		const {current, ports, state} = this.#options.node;
+		const set = current?.set;
+		if (set === undefined || this.#decision.verdict !== 'agreed') return;
+		if (this.#isLate && this.#areServersClean(set)) {
+			this.#isLate = false;
+			this.#heals.believeClean(ports.now());
+			this.nudge();
+			return;
+		}
+		this.#isLate &&= this.#options.node.isIdle;
+		if (this.#isLate) return;
+		// Each count costs a process, and every brick a client. So by routine each server answers for its own brick, and all believe it.
+		const isVouchedFor = this.#heals.isAtRest && this.#areServersHealthy;
+		const brick = state?.brick?.directory;
+		if (isVouchedFor && brick === undefined) return;
+		const count = async (): Promise<Heals> =>
+			isVouchedFor && (await ports.bricks.isIndexEmpty(brick!)) ? NO_HEALS : ports.bricks.countHeals(set);
+		const changed = await this.#heals.turn(() => ports.now(), set, count);
+		if (changed) this.nudge();
+	}
+
+	/** Whether this node sees all servers of the set, and they say that they are healthy in it. */
+	#areServersClean(set: ServerSet): boolean {
+		const {node, knowledge} = this.#options;
+		return seesAll(node.look, set) && isHealthyBy(knowledge().sets, set);
+	}
+
+	#noticeServers(): void {
+		const {look} = this.#options.node;
+		const up = look?.kind === 'seen' ? look.view.up : new Set<NodeUuid>();
+		const same = up.size === this.#upBefore.size && [...up].every(uuid => this.#upBefore.has(uuid));
+		this.#upBefore = up;
+		if (same) return;
+		this.#heals.disturb();
+		this.#isLate = false;
+	}
+
+	#notMounted(): Reason {
+		const {node, knowledge} = this.#options;
+		const {asked, sets, members, hints, nearbyCluster, joined = 0} = knowledge();
+		const failed = node.problems.get('mount');
+		if (failed !== undefined) return failed;
+		if (node.state !== undefined || !asked || sets.length > 0) return reasonFor.starting();
+		if (nearbyCluster !== undefined && joined === 0) return reasonFor.notJoined(nearbyCluster);
+		// A node that can't be asked may well be a config server, so this must not be reported as "no filesystem".
+		return hints[0] ?? (members === 0 ? reasonFor.noMembers() : reasonFor.noFilesystem());
+	}
+
+	#facts(): Facts {
+		const {node, knowledge} = this.#options;
+		const two = otherFilesystem(knowledge(), node.state?.filesystemId);
+		const {notJoined} = knowledge();
+		const notMounted = this.#notMounted();
+		return {
+			look: node.current === undefined ? undefined : node.look,
+			silentForMs: node.silentForMs,
+			failedForMs: node.ports.now() - node.answeredAtMs,
+			ownServer: ownServer(node),
+			switching: node.switching.why,
+			stopping: this.#stopping,
+			blocking: notJoined === undefined ? (two?.oursGoesOn === false ? [two.reason] : []) : [notJoined],
+			problems: [
+				...(two?.oursGoesOn === true ? [two.reason] : []),
+				...(lacksBrick(node.state, node.self) ? [reasonFor.brickLost('this node does not know it')] : []),
+				...node.problems.values(),
+			],
+			hints: knowledge().hints,
+			bricksDown: knowledge().bricksDown,
+			notMounted,
+			mounting: this.#reads.toMount && (node.state !== undefined || notMounted.code === 'starting'),
+			heals: this.#heals.heals,
+		};
+	}
+}

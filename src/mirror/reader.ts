@@ -1,0 +1,139 @@
+/** Reads the copy on this node's disk (src/mirror/store.ts), and checks what it reads. Errors are negative errnos; EIO: damaged. */
+import {crc32} from 'node:zlib';
+import {
+	type CopyFacts,
+	decodeFileRecord,
+	factsIn,
+	type FileRecord,
+	inoOf,
+	RECORD,
+	sizeOf,
+	TREE,
+} from './record.ts';
+import {ERRNO} from '../posix/errno.ts';
+import {close, lseek, O, openat, pread} from '../posix/files.ts';
+import {AT_FDCWD, cstring, type CString} from '../posix/libc.ts';
+import {DIRENT64, getdents64, nameLengthOf} from '../posix/names.ts';
+import {STATX_SIZE} from '../posix/statx.ts';
+import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
+
+const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
+const SEEK_SET = 0;
+/** Some hundred names: the kernel asks for about as many at a time. */
+const LIST_BYTES = 4096;
+/** How many names are searched for a renamed file: a client waits for it. */
+const SEARCHED_MAX = 6000;
+const CHECKED_MAX = 256;
+
+/** A file or directory of the copy. Whoever opens it closes its descriptor. */
+export interface CopiedFile extends FileRecord {
+	readonly fd: number;
+}
+
+/** For one thread. */
+export class CopyView {
+	readonly #directory: string | undefined;
+	readonly #scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
+	/** The checksums of files whose content was checked at their beginning, by inode number. */
+	readonly #checked = new Map<bigint, number>();
+
+	/** @param directory where the copy is kept; undefined: there is none */
+	constructor(directory: string | undefined) {
+		this.#directory = directory;
+	}
+
+	facts(): CopyFacts | undefined {
+		return this.#directory === undefined ? undefined : factsIn(this.#directory);
+	}
+
+	root(): CopiedFile | number {
+		const root =
+			this.#directory === undefined ? -EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
+		return root === -ENOENT ? -EIO : root;
+	}
+
+	/** @returns a `struct statx`; undefined when there is no copy */
+	rootAttributes(): Buffer | undefined {
+		const root = this.root();
+		if (typeof root === 'number') return undefined;
+		close(root.fd);
+		return Buffer.concat([root.statx], STATX_SIZE);
+	}
+
+	open(directory: CopiedFile, name: Buffer): CopiedFile | number {
+		return this.#open(directory.fd, cstring(name));
+	}
+
+	recordAt({fd}: CopiedFile, name: Buffer): FileRecord | number {
+		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
+		const size = lgetxattr(path, RECORD, this.#scratch);
+		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decoded(size);
+	}
+
+	/** Opens the first file of a directory whose attributes are wanted. @returns undefined when there is none among SEARCHED_MAX */
+	find(directory: CopiedFile, isWanted: (statx: Buffer) => boolean): CopiedFile | number | undefined {
+		let found: CopiedFile | number | undefined;
+		let searched = 0;
+		this.list(directory, 0n, name => {
+			const record = this.recordAt(directory, name);
+			if (typeof record !== 'number' && isWanted(record.statx)) found = this.open(directory, name);
+			return found === undefined && ++searched < SEARCHED_MAX;
+		});
+		return found;
+	}
+
+	/**
+	 * Lists a directory from a position on, `.` and `..` included.
+	 * @param take gets each name and the position behind it; returns whether to go on
+	 * @returns 0 or a negative errno
+	 */
+	list({fd}: CopiedFile, from: bigint, take: (name: Buffer, next: bigint) => boolean): number {
+		const position = lseek(fd, from, SEEK_SET);
+		if (position < 0n) return Number(position);
+		const records = Buffer.allocUnsafeSlow(LIST_BYTES);
+		for (;;) {
+			const size = getdents64(fd, records);
+			if (size <= 0) return size;
+			for (let at = 0; at < size; at += records.readUInt16LE(at + DIRENT64.recordLength)) {
+				const start = at + DIRENT64.name;
+				const name = records.subarray(start, start + nameLengthOf(records, at));
+				if (!take(name, records.readBigInt64LE(at + DIRENT64.offset))) return 0;
+			}
+		}
+	}
+
+	/** Reads content, or the target of a symbolic link. The whole file is checked before its beginning is read. @returns bytes read */
+	read(file: CopiedFile, offset: bigint, into: Buffer): number {
+		const ino = inoOf(file.statx);
+		if (offset === 0n || this.#checked.get(ino) !== file.crc) {
+			this.#checked.delete(ino);
+			if (!this.#isWhole(file)) return -EIO;
+			if (this.#checked.size === CHECKED_MAX) this.#checked.clear();
+			this.#checked.set(ino, file.crc);
+		}
+		return pread(file.fd, into, offset);
+	}
+
+	#isWhole({fd, statx, crc}: CopiedFile): boolean {
+		for (let length = 0, found = 0; ;) {
+			const got = pread(fd, this.#scratch, length);
+			if (got <= 0) return got === 0 && length === sizeOf(statx) && found === crc;
+			found = crc32(this.#scratch.subarray(0, got), found);
+			length += got;
+		}
+	}
+
+	#open(directory: number, name: CString): CopiedFile | number {
+		const fd = openat(directory, name, O.RDONLY | O.NOFOLLOW | O.NONBLOCK | O.CLOEXEC);
+		if (fd < 0) return fd === -ENOENT ? fd : -EIO;
+		const record = this.#decoded(fgetxattr(fd, RECORD, this.#scratch));
+		if (typeof record !== 'number') return {...record, fd};
+		close(fd);
+		return record;
+	}
+
+	/** @param size result of the call that has read a record into the scratch buffer */
+	#decoded(size: number): FileRecord | number {
+		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? -EIO;
+	}
+}

@@ -1,0 +1,39 @@
+/** Drops a file's set-id bits when a user without CAP_FSETID changes its content. */
+import {type Caller} from '../fuse/filesystem.ts';
+import {fchmodat} from '../posix/attributes.ts';
+import {AT, AT_FDCWD, EMPTY_PATH} from '../posix/libc.ts';
+import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
+import {pathOfDescriptor} from './inode-resolver.ts';
+
+const S_ISUID = 0o4000;
+const S_ISGID = 0o2000;
+const S_IXGRP = 0o010;
+
+/** STATX_MODE, STATX_GID of linux/stat.h: a network filesystem answers these from its cache, even after a write. */
+const MASK = 0x2 | 0x10;
+
+const scratch = Buffer.alloc(STATX_SIZE);
+
+/**
+ * The mode after a user without CAP_FSETID has changed the content, as in the kernel's setattr_should_drop_suidgid(). Only the caller's
+ * first group is known. A member by another group clears a set-group-ID bit that has no effect anyway, since the group may not execute the
+ * file.
+ */
+const modeAfterChange = (mode: number, inGroup: boolean): number => {
+	const drop = (mode & S_IXGRP) !== 0 || !inGroup ? S_ISUID | S_ISGID : S_ISUID;
+	return mode & 0o7777 & ~drop;
+};
+
+/**
+ * Drops the set-id bits that a write by this caller clears. The kernel leaves this to the filesystem (FUSE_HANDLE_KILLPRIV_V2), and hekafsd
+ * writes as root, whose writes keep the bits.
+ * @returns 0 or a negative errno
+ */
+export const dropSetIds = (fd: number, caller: Caller): number => {
+	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH, scratch, MASK);
+	if (result < 0) return result;
+	const mode = scratch.readUInt16LE(STATX.mode) & 0o7777;
+	if ((mode & (S_ISUID | S_ISGID)) === 0) return 0;
+	const left = modeAfterChange(mode, scratch.readUInt32LE(STATX.gid) === caller.gid);
+	return left === mode ? 0 : fchmodat(AT_FDCWD, pathOfDescriptor(fd), left);
+};

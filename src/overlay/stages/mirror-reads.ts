@@ -1,0 +1,347 @@
+/** Serves lookups, reads and listings from the copy. Changes never get here: the guard refuses them. */
+import {inoOf, sizeOf, typeOf} from '../../mirror/record.ts';
+import {
+	type DirSink,
+	type Entry,
+	type FilesystemOps,
+	type LockRequest,
+	type OpenReply,
+} from '../../fuse/filesystem.ts';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, O} from '../../posix/files.ts';
+import {F, flock, LOCK, ofdSetLock} from '../../posix/locks.ts';
+import {DT} from '../../posix/names.ts';
+import {ctimeMs} from '../caches/kept-pages.ts';
+import {type Context} from '../context.ts';
+import {type CopiedFile, type CopyView} from '../../mirror/reader.ts';
+import {COPY_SERVES, copyGeneration, copyOf, type CurrentRoot} from '../tables/current-root.ts';
+import {ListedNames, keyOf} from '../passthrough/listed-names.ts';
+import {isLost} from '../guard.ts';
+import {type Handle} from '../tables/handle-layout.ts';
+import {S_IFLNK, S_IFREG} from '../tables/identity.ts';
+import {type Dentry, NAME_MAX, ROOT_NODE} from '../tables/inode-layout.ts';
+import {pathOf} from '../tables/inode-table.ts';
+import {applyLock, decodeLocks, encodeLocks, type LockRange} from '../locks/lock-ranges.ts';
+import {opensForWriting} from '../mutating.ts';
+
+const {EAGAIN, EBADF, EBADFD, EINVAL, EIO, ENFILE, ENODATA, ENOENT, ENOLCK, ENXIO, ERANGE, ESTALE} = ERRNO;
+const SEEK_DATA = 3;
+const SEEK_HOLE = 4;
+const BLOCK_BYTES = 4096;
+const DOTS = ['.', '..'].map(name => Buffer.from(name));
+/** As libfuse has it. glibc leaves out an entry with the number 0. */
+const UNKNOWN_INO = 0xffff_ffffn;
+/** PATH_MAX / 2: no path is deeper. An outdated table may contain a loop of directories, which ends here. */
+const DEPTH_MAX = 2048;
+
+/** Operations that the copy answers. */
+export type CopyOperations = Pick<
+	FilesystemOps,
+	| 'lookup'
+	| 'getattr'
+	| 'readlink'
+	| 'statfs'
+	| 'open'
+	| 'read'
+	| 'lseek'
+	| 'fsync'
+	| 'fsyncdir'
+	| 'opendir'
+	| 'readdir'
+	| 'getxattr'
+	| 'listxattr'
+	| 'getlk'
+	| 'setlk'
+>;
+
+export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => {
+	const {handles, held, bindings, root} = ctx;
+	const names = new ListedNames(handles);
+
+	/**
+	 * As on a mount, a file that has left its name is looked for among the other names of its directory. It counts only if it has changed
+	 * since the kernel got the name, as by a later rename. Otherwise the copy has it from before it got that name, when it may have been a
+	 * temporary file, still being written.
+	 */
+	const openIn = (directory: CopiedFile, nodeid: number, {name}: Dentry): CopiedFile | number => {
+		const ino = ctx.inoOf(nodeid);
+		const named = view.open(directory, name);
+		if (typeof named === 'number' ? named !== -ENOENT : inoOf(named.statx) === ino) return named;
+		if (typeof named !== 'number') close(named.fd);
+		const renamed = view.find(
+			directory,
+			statx => inoOf(statx) === ino && ctimeMs(statx) > ctx.toldAtMs(nodeid),
+		);
+		return renamed ?? -ESTALE;
+	};
+
+	const openNode = (nodeid: number, depth = 0): CopiedFile | number => {
+		if (nodeid === ROOT_NODE) return view.root();
+		const dentry = ctx.inodes.placeOf(nodeid);
+		if (dentry === undefined || depth === DEPTH_MAX) return -ESTALE;
+		const directory = openNode(dentry.parent, depth + 1);
+		if (typeof directory === 'number') return directory;
+		const file = openIn(directory, nodeid, dentry);
+		close(directory.fd);
+		return file;
+	};
+
+	/**
+	 * Runs `use` with the node's file in the copy, and its attributes in `ctx.statx`. No handle keeps the descriptor: a handle's own stays on
+	 * the mount, with its locks.
+	 * @returns -ESTALE when the copy lacks the file, upon which the kernel looks a path up again; -EIO when there is no copy, or the disk has
+	 * damaged the file
+	 */
+	const withNode = <T>(nodeid: number, use: (file: CopiedFile) => T): T | number => {
+		const file = openNode(nodeid);
+		if (typeof file === 'number') return file;
+		try {
+			ctx.statx.fill(0).set(file.statx);
+			return use(file);
+		} finally {
+			close(file.fd);
+		}
+	};
+
+	const openHandle = (nodeid: number, kind: 'file' | 'directory', flags: number): OpenReply | number => {
+		const fh = handles.open({
+			kind,
+			nodeid,
+			fd: -1,
+			generation: copyGeneration(copyOf(root.generation)),
+			flags,
+		});
+		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
+	};
+
+	const entryOf = (statx: Buffer, parent: number, name: Buffer): Entry | number => {
+		ctx.statx.fill(0).set(statx);
+		return ctx.entry(parent, name);
+	};
+
+	/**
+	 * Answers the lookup of a name that the copy lacks. A program that has just made a file, and now renames it, must not hear that there is
+	 * none: it waits for the mount, and is refused, as its change would be.
+	 */
+	const absent = (parent: number, name: Buffer): number => {
+		const path = pathOf(ctx.inodes, {nodeid: parent, name});
+		if (path === null || !ctx.reports.isAwaited(path)) return -ENOENT;
+		ctx.guard.awaitSwitch();
+		return -ERRNO.EROFS;
+	};
+
+	/** Adds the names from that position on to the answer. */
+	const list = (directory: CopiedFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
+		view.list(directory, from, (name, next) => {
+			const key = keyOf(name);
+			if (names.has(key)) return true;
+			const isDots = DOTS.some(dots => dots.equals(name));
+			const record = isDots ? directory : view.recordAt(directory, name);
+			// A damaged file is listed all the same; its lookup fails.
+			const statx = typeof record === 'number' ? undefined : record.statx;
+			const entry = plus && !isDots && statx !== undefined ? entryOf(statx, nodeid, name) : undefined;
+			const given = typeof entry === 'number' ? undefined : entry;
+			const [ino, type] =
+				statx === undefined ? [UNKNOWN_INO, DT.UNKNOWN] : [inoOf(statx), typeOf(statx) >> 12];
+			if (!sink.add(name, ino, type, next, given)) {
+				if (given !== undefined) ctx.inodes.forget(given.nodeid, 1);
+				return false;
+			}
+			names.add(Number(BigInt.asUintN(53, next)), key);
+			return true;
+		});
+
+	/** @returns 0 for a handle that was opened for reading, else -EIO: the copy can't sync earlier writes */
+	const sync = (fh: number): number => {
+		const handle = handles.pin(fh);
+		if (handle === undefined) return -EBADF;
+		return bindings.release(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : -EIO));
+	};
+
+	/** Releases locks on the mount on which they were taken. @returns -EBADFD if they were lost */
+	const unlock = (handle: Handle, lock: LockRequest): number => {
+		const {fh, fd} = handle;
+		const isLost = held.isLost(fh);
+		const used = bindings.usedWith(handle);
+		let left: readonly LockRange[] = [];
+		if (lock.flock) {
+			held.setFlock(fh, 0);
+			if (fd >= 0) flock(fd, LOCK.UN);
+		} else {
+			const {via, ranges} = decodeLocks(handles.bytesOf(fh));
+			left = applyLock(ranges, lock);
+			ofdSetLock(fd, F.UNLCK, lock.start, lock.end);
+			if (left.length === 0) handles.close(fh);
+			else handles.setBytes(fh, encodeLocks({via, ranges: left}));
+		}
+		if (left.length === 0) for (const each of used) held.letGo(each);
+		return isLost ? -EBADFD : 0;
+	};
+
+	return {
+		lookup: (_caller, parent, name) =>
+			withNode(parent, directory => {
+				const record = view.recordAt(directory, name);
+				if (record === -ENOENT) return absent(parent, name);
+				if (typeof record === 'number') return record;
+				ctx.statx.fill(0).set(record.statx);
+				// A writer may wait at the gate, and then opens the file that it was given here.
+				return ctx.isBack(parent, name) ? -ENOENT : ctx.entry(parent, name);
+			}),
+
+		getattr: (_caller, nodeid) => withNode(nodeid, () => ctx.attrReply(nodeid)),
+
+		readlink: (_caller, nodeid, into) =>
+			withNode(nodeid, file => (typeOf(file.statx) === S_IFLNK ? view.read(file, 0n, into) : -EINVAL)),
+
+		statfs() {
+			const facts = view.facts();
+			if (facts === undefined) return -EIO;
+			return {
+				blocks: BigInt(Math.ceil(facts.bytes / BLOCK_BYTES)),
+				bfree: 0n,
+				bavail: 0n,
+				files: BigInt(facts.files),
+				ffree: 0n,
+				bsize: BLOCK_BYTES,
+				namelen: NAME_MAX,
+				frsize: BLOCK_BYTES,
+			};
+		},
+
+		open: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'file', flags)),
+
+		read: (_caller, nodeid, _fh, offset, _flags, into) =>
+			withNode(nodeid, file => {
+				ctx.kept.forget(nodeid);
+				return typeOf(file.statx) === S_IFREG ? view.read(file, offset, into) : -EINVAL;
+			}),
+
+		lseek: (_caller, nodeid, _fh, offset, whence) =>
+			withNode(nodeid, ({statx}): bigint | number => {
+				const length = BigInt(sizeOf(statx));
+				if (offset >= length) return -ENXIO;
+				if (whence === SEEK_DATA) return offset;
+				return whence === SEEK_HOLE ? length : -EINVAL;
+			}),
+
+		fsync: (_caller, _nodeid, fh) => sync(fh),
+		fsyncdir: () => 0,
+
+		opendir: (_caller, nodeid, flags) => withNode(nodeid, () => openHandle(nodeid, 'directory', flags)),
+
+		readdir(_caller, nodeid, fh, offset, sink, plus) {
+			const handle = handles.pin(fh);
+			if (handle === undefined) return -EBADF;
+			return bindings.release(handle, () =>
+				withNode(nodeid, directory => {
+					ctx.kept.forget(nodeid);
+					const from = names.resume(fh, root.generation, offset);
+					if (from === undefined) return -ESTALE;
+					const result = list(directory, nodeid, from, sink, plus);
+					names.keep(fh);
+					// After an error the kernel asks for the rest.
+					return names.hasGiven ? 0 : result;
+				}),
+			);
+		},
+
+		getxattr: (_caller, nodeid, name, into) =>
+			withNode(nodeid, ({xattrs}) => {
+				if (xattrs === undefined) return -EIO;
+				const found = xattrs.find(xattr => xattr.name.equals(name));
+				if (found === undefined) return -ENODATA;
+				if (into.length > 0 && found.value.length > into.length) return -ERANGE;
+				found.value.copy(into);
+				return found.value.length;
+			}),
+
+		listxattr: (_caller, nodeid, into) =>
+			withNode(nodeid, ({xattrs}) => {
+				if (xattrs === undefined) return -EIO;
+				const all = Buffer.concat(xattrs.flatMap(({name}) => [name, Buffer.alloc(1)]));
+				if (into.length > 0 && all.length > into.length) return -ERANGE;
+				all.copy(into);
+				return all.length;
+			}),
+
+		getlk: () => -ENOLCK,
+
+		// No new locks: other nodes would not know them.
+		setlk(_caller, nodeid, lock) {
+			// As writers do, whoever wants a lock waits until it is clear whether the mount comes back.
+			if (lock.type !== F.UNLCK) return ctx.guard.awaitSwitch() ? -ENOLCK : -EAGAIN;
+			const handle = lock.flock ? handles.pin(lock.fh) : handles.pinLockOf(nodeid, lock.owner);
+			if (handle === undefined) return 0;
+			return bindings.release(handle, () =>
+				held.exclusively(handle.fh, () =>
+					lock.undoes === true && held.lockedBy(handle.fh) !== lock.request ? 0 : unlock(handle, lock),
+				),
+			);
+		},
+	};
+};
+
+// Sends readings to the copy while it is current, and there again when it becomes current during one.
+
+/* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
+
+/** How often a request follows a switch; each takes seconds. */
+const TRIES = 4;
+
+/** The mount's operations, with the copy's in their place while it serves. */
+export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: CurrentRoot): FilesystemOps => {
+	const choose = <A extends readonly unknown[], T>(
+		fromMount: (...args: A) => T,
+		fromCopy: (...args: A) => T,
+	): ((...args: A) => T | number) => {
+		return (...args) => {
+			for (let tries = 0; tries < TRIES; tries++) {
+				const serving = root.generation;
+				if (copyOf(serving) !== 0) {
+					const result = fromCopy(...args);
+					// The mount has come back meanwhile, and the copy could not go on.
+					if (typeof result === 'number' && result < 0 && root.generation !== serving) continue;
+					return result;
+				}
+				const result = fromMount(...args);
+				if (result !== COPY_SERVES) return result;
+			}
+			return -ERRNO.EIO;
+		};
+	};
+	return {
+		...mount,
+		lookup: choose(mount.lookup, copy.lookup),
+		// The root's attributes are in memory whatever serves. (P5)
+		getattr: choose(mount.getattr, (caller, nodeid, fh) =>
+			nodeid === ROOT_NODE ? mount.getattr(caller, nodeid, fh) : copy.getattr(caller, nodeid, fh),
+		),
+		readlink: choose(mount.readlink, copy.readlink),
+		statfs: choose(mount.statfs, copy.statfs),
+		open: choose(mount.open, (caller, nodeid, flags, kill) =>
+			opensForWriting(flags)
+				? mount.open(caller, nodeid, flags, kill)
+				: copy.open(caller, nodeid, flags, kill),
+		),
+		read: choose(mount.read, copy.read),
+		lseek: choose(mount.lseek, copy.lseek),
+		// Ends locks, whether the mount or the copy serves. Earlier writes have reached the servers or have failed already.
+		flush(...args) {
+			const result = mount.flush(...args);
+			return result === COPY_SERVES ? 0 : result;
+		},
+		fsync: choose(mount.fsync, copy.fsync),
+		fsyncdir: choose(mount.fsyncdir, copy.fsyncdir),
+		opendir: choose(mount.opendir, copy.opendir),
+		readdir: choose(mount.readdir, copy.readdir),
+		getxattr: choose(mount.getxattr, copy.getxattr),
+		listxattr: choose(mount.listxattr, copy.listxattr),
+		getlk: choose(mount.getlk, copy.getlk),
+		setlk: choose((caller, nodeid, lock) => {
+			const result = mount.setlk(caller, nodeid, lock);
+			// A lock that is released while the servers are away must not be taken again when they return.
+			return lock.type === F.UNLCK && isLost(result) ? copy.setlk(caller, nodeid, lock) : result;
+		}, copy.setlk),
+	};
+};

@@ -1,0 +1,146 @@
+/** Reads whole files of the backing for validators: by handle, by node, or all below a name that is about to move. */
+import {readdirSync} from 'node:fs';
+import {ERRNO} from '../../posix/errno.ts';
+import {close, O, openat, pread} from '../../posix/files.ts';
+import {cstring} from '../../posix/libc.ts';
+import {STATX, STATX_SIZE} from '../../posix/statx.ts';
+import {type Bindings} from '../reopen-handles.ts';
+import {type Guard} from '../guard.ts';
+import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
+import {type Nodes, reopen, statDescriptor} from '../inode-resolver.ts';
+import {CONTENT_MAX_BYTES} from './staged-file.ts';
+
+const SLASH = Buffer.from('/');
+/**
+ * Most files and directories that a rename may move while there are validators. A larger tree gives EXDEV, so mv(1) copies it file by file.
+ */
+const MOVED_MAX = 4096;
+const DEPTH_MAX = 64;
+
+export interface FoundFile {
+	/** Path below the name that moves, with a leading slash; empty for the file itself. */
+	readonly suffix: Buffer;
+	readonly content: Buffer;
+}
+
+/**
+ * Reads the whole file.
+ * @param fresh whether to ask the servers for its size, which another node may just have changed
+ * @returns -EFBIG when it is too large for validators
+ */
+const readWhole = (fd: number, fresh: boolean): Buffer | number => {
+	const statx = Buffer.alloc(STATX_SIZE);
+	const result = statDescriptor(fd, statx, fresh);
+	if (result < 0) return result;
+	const size = statx.readBigUInt64LE(STATX.size);
+	if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
+	// One byte more, for a file that grows meanwhile: this much is validated now, and all of it at the writer's close(2).
+	const bytes = Buffer.alloc(Number(size) + 1);
+	let length = 0;
+	for (;;) {
+		const count = pread(fd, bytes.subarray(length), length);
+		if (count < 0) return count;
+		if (count === 0) return bytes.subarray(0, length);
+		length += count;
+		if (length === bytes.length) return bytes;
+	}
+};
+
+/** Reopens the file of a descriptor, which may be an O_PATH one, and reads it. */
+const readAnew = (fd: number, fresh = false): Buffer | number => {
+	const own = reopen(fd, O.RDONLY);
+	if (own < 0) return own;
+	const content = readWhole(own, fresh);
+	close(own);
+	return content;
+};
+
+export class Sources {
+	readonly #guard: Guard;
+	readonly #nodes: Nodes;
+	readonly #bindings: Bindings;
+
+	constructor({guard, nodes, bindings}: {guard: Guard; nodes: Nodes; bindings: Bindings}) {
+		this.#guard = guard;
+		this.#nodes = nodes;
+		this.#bindings = bindings;
+	}
+
+	ofHandle(fh: number): Buffer | number {
+		return this.#guard.readForChange(generation =>
+			this.#bindings.withHandle(fh, generation, ({fd}) => readAnew(fd, true)),
+		);
+	}
+
+	ofNode(nodeid: number): Buffer | number {
+		return this.#guard.readForChange(generation => this.#nodes.withFile(nodeid, generation, readAnew));
+	}
+
+	/**
+	 * Reads the file at a name, or the files below the directory there. Does not follow symbolic links.
+	 * @param wanted whether to read the file with that suffix
+	 * @returns -ENOENT when the name is free, -EXDEV when there is too much below it
+	 */
+	below(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | number {
+		return this.#guard.readForChange(generation =>
+			this.#nodes.inDirectory(parent, generation, directory => {
+				const found: FoundFile[] = [];
+				const walk = new Walk(this.#nodes, wanted, found);
+				const result = walk.enter(directory, name, Buffer.alloc(0), 0);
+				return result < 0 ? result : found;
+			}),
+		);
+	}
+}
+
+class Walk {
+	readonly #nodes: Nodes;
+	readonly #wanted: (suffix: Buffer) => boolean;
+	readonly #found: FoundFile[];
+	readonly #statx = Buffer.alloc(STATX_SIZE);
+	#entries = 0;
+
+	constructor(nodes: Nodes, wanted: (suffix: Buffer) => boolean, found: FoundFile[]) {
+		this.#nodes = nodes;
+		this.#wanted = wanted;
+		this.#found = found;
+	}
+
+	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): number {
+		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return -ERRNO.EXDEV;
+		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
+		// A file that is only denied would move without having been checked.
+		if (fd < 0) return this.#nodes.confirmed(fd, directory, name);
+		const result = this.#look(fd, suffix, depth);
+		close(fd);
+		return result;
+	}
+
+	#look(fd: number, suffix: Buffer, depth: number): number {
+		const result = statDescriptor(fd, this.#statx);
+		if (result < 0) return result;
+		const type = this.#statx.readUInt16LE(STATX.mode) & S_IFMT;
+		if (type === S_IFREG && this.#wanted(suffix)) {
+			const content = readAnew(fd);
+			if (typeof content === 'number') return content;
+			this.#found.push({suffix, content});
+		}
+		return type === S_IFDIR ? this.#children(fd, suffix, depth) : 0;
+	}
+
+	#children(fd: number, suffix: Buffer, depth: number): number {
+		let names: Buffer[];
+		try {
+			names = readdirSync(`/proc/self/fd/${fd}`, {encoding: 'buffer'});
+		} catch (error) {
+			// Errors of Node.js carry the negative errno.
+			return (error as {readonly errno?: number}).errno ?? -ERRNO.EIO;
+		}
+		for (const name of names) {
+			const result = this.enter(fd, cstring(name), Buffer.concat([suffix, SLASH, name]), depth + 1);
+			// Removed since the listing: there is nothing to move.
+			if (result < 0 && result !== -ERRNO.ENOENT) return result;
+		}
+		return 0;
+	}
+}

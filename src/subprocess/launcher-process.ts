@@ -1,0 +1,88 @@
+/** The process that starts programs for hekafsd (launcher.ts). Ends when hekafsd and its anchor have ended. */
+import {writeFileSync} from 'node:fs';
+import {readOrNothing} from '../posix/process-status.ts';
+import {guard} from './crash-monitor.ts';
+import {runHere} from './command.ts';
+import {confineHere, type Confined} from './sandbox.ts';
+import {type LaunchReply, type LaunchRequest, toFailure} from './launch-protocol.ts';
+
+const OOM_SCORE = '/proc/self/oom_score_adj';
+const EXEMPT = '-1000';
+
+// The name that `ps` shows.
+process.title = 'hekafsd-run';
+process.umask(Number(process.argv[2]));
+// A line that can't be logged, as on a full disk, is dropped. Node would end the process instead.
+process.stderr.on('error', () => undefined);
+// hekafsd may exempt itself (ADR-0081). Its programs get the score that hekafsd.service has.
+if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
+
+const running = new Map<number, AbortController>();
+const confined = new Map<number, Confined>();
+
+const reply = (answer: LaunchReply): void => {
+	// hekafsd may have ended, or may be ending now: without a callback, that error would be thrown.
+	if (process.connected) process.send?.(answer, () => undefined);
+};
+
+const run = ({id, program, args, options}: LaunchRequest & {kind: 'run'}): void => {
+	const controller = new AbortController();
+	running.set(id, controller);
+	runHere(program, args, {...options, signal: controller.signal})
+		.then(
+			result => reply({kind: 'result', id, result}),
+			(error: unknown) => reply({kind: 'failure', id, failure: toFailure(error)}),
+		)
+		.finally(() => running.delete(id));
+};
+
+const confine = ({id, argv, options, talks}: LaunchRequest & {kind: 'confine'}): void => {
+	const onMessage = (message: unknown): void => reply({kind: 'message', id, message});
+	let started: Confined;
+	try {
+		started = confineHere(argv, talks ? {...options, onMessage} : options);
+	} catch (error) {
+		// No memory, or arguments that are too long.
+		reply({kind: 'ended', id, end: {code: null, how: `it can't be started: ${String(error)}`, output: ''}});
+		return;
+	}
+	confined.set(id, started);
+	void started.ended.then(end => {
+		confined.delete(id);
+		reply({kind: 'ended', id, end});
+	});
+};
+
+const endPrograms = (): void => {
+	for (const controller of running.values()) controller.abort();
+	for (const each of confined.values()) each.kill();
+};
+
+let endGuard: (() => void) | undefined;
+
+process.on('message', (request: LaunchRequest) => {
+	switch (request.kind) {
+		case 'guard':
+			endGuard?.();
+			endGuard = request.guarded && guard(request.guarded, endPrograms);
+			break;
+		case 'run':
+			run(request);
+			break;
+		case 'confine':
+			confine(request);
+			break;
+		case 'cancel':
+			running.get(request.id)?.abort();
+			break;
+		case 'tell':
+			confined.get(request.id)?.send(request.message);
+			break;
+		case 'kill':
+			confined.get(request.id)?.kill();
+	}
+});
+// Programs are needed until hekafsd has ended, even if its process group gets a signal.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
+// Without hekafsd, its anchor and programs, nothing keeps this process running.
+process.on('disconnect', endPrograms);

@@ -1,0 +1,50 @@
+/** What is looked at again and again is read again as soon as it may have changed. */
+import {setTimeout as delay} from 'node:timers/promises';
+import test from 'ava';
+import {Remembered} from '../../../src/backing/read-cache.ts';
+import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
+
+const LONG_AGO_S = 1_700_000_000;
+
+/** Attributes of a file that was last changed then. */
+const changedAt = (seconds: number, over: {readonly size?: number; readonly ino?: number} = {}): Buffer => {
+	const attributes = Buffer.alloc(STATX_SIZE);
+	attributes.writeBigInt64LE(BigInt(seconds), STATX.ctimeSec);
+	attributes.writeBigUInt64LE(BigInt(over.size ?? 5), STATX.size);
+	attributes.writeBigUInt64LE(BigInt(over.ino ?? 7), STATX.ino);
+	return attributes;
+};
+
+test('read once while nothing changes, again after each change, and for each path', async t => {
+	const remembered = new Remembered();
+	let reads = 0;
+	const read = async (attributes: Buffer | undefined, path = 'a'): Promise<number> =>
+		remembered.get(path, attributes, async () => Promise.resolve(++reads));
+	t.is(await read(changedAt(LONG_AGO_S)), 1);
+	t.is(await read(changedAt(LONG_AGO_S)), 1);
+	t.is(await read(changedAt(LONG_AGO_S), 'b'), 2);
+	t.is(await read(changedAt(LONG_AGO_S + 1)), 3);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {size: 6})), 4);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
+	t.is(await read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
+});
+
+test('what was changed a moment ago, or has no attributes, is read each time', async t => {
+	const remembered = new Remembered();
+	let reads = 0;
+	const now = Math.floor(Date.now() / 1000);
+	for (const attributes of [changedAt(now), changedAt(now), undefined, undefined])
+		await remembered.get('a', attributes, async () => Promise.resolve(++reads));
+	t.is(reads, 4);
+});
+
+test('what may change without its attributes is read again after a while', async t => {
+	const remembered = new Remembered();
+	let reads = 0;
+	const read = async (keepMs: number): Promise<number> =>
+		remembered.get('a', changedAt(LONG_AGO_S), async () => Promise.resolve(++reads), keepMs);
+	t.is(await read(60_000), 1);
+	t.is(await read(60_000), 1);
+	await delay(20);
+	t.is(await read(10), 2);
+});

@@ -1,0 +1,136 @@
+/** Archives that are really made, of directories on a disk: their modes, and what is missing on the machine. */
+import {execFileSync} from 'node:child_process';
+import {
+	chmodSync,
+	mkdirSync,
+	mkdtempSync,
+	readdirSync,
+	readFileSync,
+	rmSync,
+	symlinkSync,
+	writeFileSync,
+} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {describeError} from '../../../src/errors.ts';
+import {type BackupResult, takeBackup} from '../../../src/backup/create.ts';
+
+const directoryOf = (t: ExecutionContext): string => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-take-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	mkdirSync(path.join(directory, 'tree'));
+	return directory;
+};
+
+const take = async (
+	directory: string,
+	name: string,
+	{
+		anyMoment = false,
+		progress = () => undefined,
+	}: {readonly anyMoment?: boolean; readonly progress?: () => void} = {},
+): Promise<BackupResult> =>
+	takeBackup({
+		root: path.join(directory, 'tree'),
+		file: path.join(directory, name),
+		waitMs: 0,
+		anyMoment,
+		signal: new AbortController().signal,
+		progress,
+	});
+
+test('an archive holds the modes that files have', async t => {
+	const directory = directoryOf(t);
+	const at = (name: string): string => path.join(directory, 'tree', name);
+	const long = `${'d'.repeat(90)}/${'f'.repeat(200)}`;
+	const odd = 'zürich \n x';
+	mkdirSync(at('tenants'));
+	mkdirSync(path.dirname(at(long)));
+	for (const name of ['tenants/key', 'read-only', 'open', long, odd])
+		writeFileSync(at(name), 'x'.repeat(700));
+	symlinkSync('key', at('tenants/link'));
+	chmodSync(at('tenants/key'), 0o600);
+	chmodSync(at(long), 0o4770);
+	chmodSync(at(odd), 0o622);
+	chmodSync(at('tenants'), 0o2775);
+	chmodSync(at('read-only'), 0o444);
+	chmodSync(at('open'), 0o640);
+	await take(directory, 'all.tar');
+	const out = path.join(directory, 'out');
+	mkdirSync(out);
+	execFileSync('tar', ['-C', out, '-xpf', path.join(directory, 'all.tar')]);
+	const found = execFileSync('find', ['.', '-mindepth', '1', '-printf', '%m %P\\0'], {
+		cwd: out,
+		encoding: 'utf8',
+	});
+	t.deepEqual(
+		found.split('\0').filter(Boolean).toSorted(),
+		[
+			`2775 tenants`,
+			'600 tenants/key',
+			'777 tenants/link',
+			'444 read-only',
+			'640 open',
+			`755 ${path.dirname(long)}`,
+			`4770 ${long}`,
+			`622 ${odd}`,
+		].toSorted(),
+	);
+});
+
+test('a file that appears under its name meanwhile stays, and nothing is left beside it', async t => {
+	const directory = directoryOf(t);
+	const file = path.join(directory, 'all.tar');
+	const progress = (): void => writeFileSync(file, 'theirs');
+	await t.throwsAsync(take(directory, 'all.tar', {progress}), {code: 'HEKAFS_REFUSED', message: /exists/});
+	t.is(readFileSync(file, 'utf8'), 'theirs');
+	t.deepEqual(readdirSync(directory).toSorted(), ['all.tar', 'tree']);
+});
+
+test.serial("a file that tar can't read is no change of the tree: there is no archive", async t => {
+	const directory = directoryOf(t);
+	const before = process.env['PATH'];
+	t.teardown(() => (process.env['PATH'] = before));
+	const programs = path.join(directory, 'bin');
+	mkdirSync(programs);
+	const says = (message: string): void =>
+		writeFileSync(
+			path.join(programs, 'tar'),
+			`#!/bin/sh\n/bin/cat >/dev/null; echo x >>'${directory}/tree/other'; echo "tar: ./key: ${message}" >&2; exit 2\n`,
+			{mode: 0o755},
+		);
+	process.env['PATH'] = programs;
+	let count = 0;
+	const taken = async (): Promise<unknown> => take(directory, `${count++}.tar`, {anyMoment: true});
+	says('Cannot open: Input/output error');
+	await t.throwsAsync(taken(), {code: 'HEKAFS_PROGRAM_FAILED', message: /Input\/output error/});
+	for (const change of ['No such file or directory', 'Not a directory']) {
+		says(`Cannot stat: ${change}`);
+		await t.notThrowsAsync(taken());
+	}
+});
+
+test.serial(
+	'without zstd it is said what to do, nothing is left, and the Debian package depends on it',
+	async t => {
+		const directory = directoryOf(t);
+		const before = process.env['PATH'];
+		t.teardown(() => (process.env['PATH'] = before));
+		const programs = path.join(directory, 'bin');
+		mkdirSync(programs);
+		symlinkSync(
+			execFileSync('sh', ['-c', 'command -v tar'], {encoding: 'utf8'}).trim(),
+			path.join(programs, 'tar'),
+		);
+		process.env['PATH'] = programs;
+		const error = await t.throwsAsync(take(directory, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
+		t.is(
+			describeError(error),
+			'the program zstd is not installed\n  Install it: apt-get install zstd. Or take an archive that needs none: FILE.tar.gz',
+		);
+		t.deepEqual(readdirSync(directory).toSorted(), ['bin', 'tree']);
+		const control = readFileSync(new URL('../../../../packaging/debian/control', import.meta.url), 'utf8');
+		t.regex(control, /^Depends:.* zstd,/m);
+	},
+);

@@ -1,0 +1,350 @@
+/** hfs_config as a child process against a server with recorded answers: output, errors and exit codes. */
+import {execFile, spawn} from 'node:child_process';
+import {once} from 'node:events';
+import {mkdir, mkdtemp, realpath, rm, writeFile} from 'node:fs/promises';
+import {tmpdir} from 'node:os';
+import {dirname, join} from 'node:path';
+import {createInterface} from 'node:readline';
+import {fileURLToPath} from 'node:url';
+import test from 'ava';
+import {EXIT, HekafsError} from '../../../src/errors.ts';
+import {leafCommands} from '../../../src/cli/manual/model.ts';
+import {configModel} from '../../../src/cli/manual/pages.ts';
+import {
+	NODE_B,
+	recordingControl,
+	REPORT,
+	startNode,
+	type Call,
+	type HttpNode,
+} from '../../support/http-node.ts';
+
+const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
+
+interface Outcome {
+	readonly code: number;
+	readonly out: string;
+	readonly err: string;
+}
+
+const runIn = async (cwd: string, ...args: string[]): Promise<Outcome> =>
+	await new Promise(resolve => {
+		const child = execFile(process.execPath, [PROGRAM, ...args], {cwd, timeout: 60_000}, (_error, out, err) =>
+			resolve({code: child.exitCode ?? -1, out, err}),
+		);
+	});
+const run = async (...args: string[]): Promise<Outcome> => await runIn('/', ...args);
+
+const at = (node: HttpNode): string[] => ['--run', dirname(node.socketPath)];
+
+for (const [health, code] of [
+	['healthy', EXIT.ok],
+	['degraded', EXIT.degraded],
+	['refusing', EXIT.refusing],
+] as const)
+	test(`status: ${health} ends with ${code}`, async t => {
+		await using node = await startNode({report: () => ({...REPORT, health})});
+		const {code: got, out, err} = await run(...at(node), 'status');
+		t.is(got, code);
+		t.is(err, '');
+		t.regex(out, new RegExp(`^health +${health}`, 'm'));
+		t.false(out.includes('\u001B'), 'no colours in a pipe');
+		const json = await run('--socket', node.socketPath, 'status', '--json');
+		t.is(json.code, code);
+		t.like(JSON.parse(json.out), {format: 2, health});
+	});
+
+test('heal --wait shows how far it is, and does not wait for a server that is down', async t => {
+	const pending = [5, 2, 0];
+	const healing = (up: boolean) => (): typeof REPORT => ({
+		...REPORT,
+		health: pending.length > 1 ? 'degraded' : 'healthy',
+		servers: REPORT.servers.map(server => ({...server, up})),
+		heals: {pending: up ? (pending.length > 1 ? pending.shift()! : pending[0]!) : 3, splitBrain: 0},
+	});
+	await using node = await startNode({report: healing(true)});
+	const done = await run(...at(node), 'heal', '--wait');
+	t.is(done.code, EXIT.ok, done.err);
+	t.regex(done.out, /\nhealthy\n$/);
+	t.regex(done.err, /up to date \(0 of 5\)\n.*\(3 done, 2 pending, \d+\/s\)\n$/);
+	await using alone = await startNode({report: healing(false)});
+	t.is((await run(...at(alone), 'heal', '--wait')).err, '');
+	for (const never of [{set: null}, {verdict: 'unknown'}] as const) {
+		await using uncounted = await startNode({
+			report: () => ({...REPORT, ...never, health: 'refusing', heals: null}),
+		});
+		t.is((await run(...at(uncounted), 'heal', '--wait')).code, EXIT.refusing, 'heals that nobody can count');
+	}
+});
+
+test('retire --force is confirmed: refused where nobody can be asked, and nothing is sent', async t => {
+	await using node = await startNode();
+	const {code, out, err} = await run(...at(node), 'retire', 'beta', '--force');
+	t.is(code, EXIT.usage);
+	t.is(out, '');
+	t.regex(err, /Given up with it:\n- what was written through it[^]*--force --yes/);
+	t.is((await run(...at(node), 'retire', 'beta', '--yes')).code, EXIT.usage);
+	t.deepEqual(node.calls, []);
+});
+
+test('no hekafsd: exit code 5, what failed and what to do', async t => {
+	const {code, out, err} = await run('--run', '/nonexistent', 'status');
+	t.is(code, EXIT.down);
+	t.is(out, '');
+	t.is(
+		err,
+		'hfs_config: hekafsd is not running on this node (nothing at /nonexistent/control.sock)\n' +
+			'  Start it (`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit), or name the directory that was given to it: `hfs_config --run DIR …`.\n',
+	);
+});
+
+test('operations send their options and print the result', async t => {
+	await using node = await startNode();
+	t.deepEqual(await run(...at(node), 'serve'), {code: 0, out: 'serve done\n', err: ''});
+	await run(...at(node), 'serve', '--found', '--no-wait');
+	await run(...at(node), 'retire');
+	await run(...at(node), 'retire', 'beta', '--force', '--yes');
+	await run('remount', ...at(node));
+	t.is((await run('reload', ...at(node))).out, 'reload done\nhekafsd 0.1.0 has taken over\n');
+	await run(...at(node), 'init');
+	t.is((await run(...at(node), 'heal')).code, EXIT.degraded);
+	await run(...at(node), 'heal', '--keep', 'beta');
+	t.is((await run(...at(node), 'verify')).code, EXIT.refusing);
+	t.deepEqual(node.calls, [
+		{name: 'serve', request: {found: false, rebuild: false, wait: true}},
+		{name: 'serve', request: {found: true, rebuild: false, wait: false}},
+		{name: 'retire', request: {node: undefined, force: false}},
+		{name: 'retire', request: {node: NODE_B, force: true}},
+		{name: 'remount', request: undefined},
+		{name: 'reload', request: undefined},
+		{name: 'init', request: {tree: undefined}},
+		{name: 'heal', request: {keep: undefined}},
+		{name: 'heal', request: {keep: NODE_B}},
+		{name: 'verify', request: undefined},
+	]);
+});
+
+test('retire of an unknown node asks nothing of the daemon', async t => {
+	await using node = await startNode();
+	const {code, err} = await run(...at(node), 'retire', 'omega');
+	t.is(code, EXIT.usage);
+	t.regex(err, /^hfs_config: no node of this cluster is called 'omega'\n {2}Known are: /);
+	t.deepEqual(node.calls, []);
+});
+
+test('progress goes to standard error, one line a step', async t => {
+	const calls: Call[] = [];
+	await using node = await startNode({
+		control: recordingControl(calls, async (_name, {progress}) => {
+			progress('making a brick');
+			progress('marking', 1, 2);
+			return Promise.resolve();
+		}),
+	});
+	t.deepEqual(await run(...at(node), 'serve'), {
+		code: 0,
+		out: 'serve done\n',
+		err: 'making a brick\nmarking (1 of 2)\n',
+	});
+});
+
+test("the daemon's refusal becomes message, remedy and exit code", async t => {
+	await using node = await startNode({
+		control: recordingControl([], async () =>
+			Promise.reject(new HekafsError('HEKAFS_POPULATED', 'the filesystem is populated', {remedy: 'Use cp.'})),
+		),
+	});
+	t.deepEqual(await run(...at(node), 'init'), {
+		code: EXIT.refused,
+		out: '',
+		err: 'hfs_config: the filesystem is populated\n  Use cp.\n',
+	});
+});
+
+test('init --from sends a tree', async t => {
+	await using node = await startNode();
+	const directory = await mkdtemp(join(tmpdir(), 'hekafs-from-'));
+	t.teardown(async () => rm(directory, {recursive: true}));
+	await writeFile(join(directory, 'format'), '1\n', {mode: 0o640});
+	t.is((await run(...at(node), 'init', '--from', directory)).code, 0);
+	t.like(node.calls[0], {
+		name: 'init',
+		request: {tree: [{kind: 'file', path: 'format', mode: 0o640, content: Buffer.from('1\n')}]},
+	});
+});
+
+test('in the filesystem paths count from the current directory, elsewhere from its root', async t => {
+	const mountpoint = await realpath(await mkdtemp(join(tmpdir(), 'hekafs-cwd-')));
+	t.teardown(async () => await rm(mountpoint, {recursive: true}));
+	await mkdir(join(mountpoint, 'tenants'));
+	await using node = await startNode({report: () => ({...REPORT, mountpoint})});
+	const inside = join(mountpoint, 'tenants');
+	await runIn(inside, ...at(node), 'history', 'acme');
+	await runIn(inside, ...at(node), 'history', '../volumes');
+	await runIn(inside, ...at(node), 'show', 'acme/uid@3f2a');
+	await runIn(inside, ...at(node), 'history', '/elsewhere');
+	await runIn(`${mountpoint}/..`, ...at(node), 'history', 'tenants/acme');
+	t.deepEqual(node.calls, [
+		{name: 'history', request: {path: `${inside}/acme`}},
+		{name: 'history', request: {path: `${mountpoint}/volumes`}},
+		{name: 'version', request: {path: `${inside}/acme/uid`, version: '3f2a'}},
+		{name: 'history', request: {path: '/elsewhere'}},
+		{name: 'history', request: {path: 'tenants/acme'}},
+	]);
+});
+
+test('plan and volfile print what the daemon says', async t => {
+	await using node = await startNode();
+	t.deepEqual(await run(...at(node), 'plan'), {
+		code: 0,
+		out: 'One server is not mounted.\n\n1. mount\n   mount epoch 2\n   because: the record names epoch 2\n',
+		err: '',
+	});
+	t.like(JSON.parse((await run(...at(node), 'plan', '--json')).out), {summary: 'One server is not mounted.'});
+	t.is((await run(...at(node), 'volfile')).out, 'volume afr\nend-volume\n');
+});
+
+test('wrong arguments: exit code 2, a suggestion, the way to help', async t => {
+	for (const [args, err] of [
+		[
+			['stauts'],
+			/^hfs_config: unknown command 'stauts'\n {2}Did you mean status\? See: hfs_config --help\n$/,
+		],
+		[['status', '--jsn'], /^hfs_config: unknown option '--jsn'\n {2}Did you mean --json\?/],
+		[['retire', 'a', 'b'], /^hfs_config: too many arguments/],
+		[['init', '--from', ''], /^hfs_config: option '--from <dir>'.*\n {2}A directory is expected/],
+		[[], /^Usage: hfs_config/],
+	] as const) {
+		const outcome = await run(...args);
+		t.is(outcome.code, EXIT.usage, args.join(' '));
+		t.regex(outcome.err, err);
+		t.is(outcome.out, '');
+	}
+});
+
+test('each command has help with an example, and takes --json', async t => {
+	t.regex((await run('--help')).out, /Exit codes:/);
+	t.deepEqual(await run('help'), await run('--help'));
+	t.deepEqual(await run('help', 'quarantine', 'list'), await run('quarantine', 'list', '--help'));
+	const commands = leafCommands(configModel()).map(([words]) => words);
+	for (const name of ['serve', 'retire', 'init', 'volfile', 'status', 'plan', 'heal', 'verify', 'remount'])
+		t.true(commands.some(words => words.join(' ') === name));
+	for (const words of commands) {
+		const name = words.join(' ');
+		const {code, out} = await run(...words, '--help');
+		t.is(code, 0, name);
+		t.regex(out, new RegExp(`^Examples?: .*\\n  .*hfs_config (--\\S+ \\S+ )?${name}`, 'm'), name);
+		t.regex(out, /^ {2}--json /m, name);
+	}
+});
+
+test('--json: one document, of an error too', async t => {
+	await using node = await startNode();
+	t.deepEqual(JSON.parse((await run(...at(node), 'serve', '--json')).out), {text: 'serve done'});
+	const verify = await run(...at(node), 'verify', '--json');
+	t.is(verify.code, EXIT.refusing);
+	t.deepEqual(JSON.parse(verify.out), {text: 'verify done', health: 'refusing'});
+	t.deepEqual(JSON.parse((await run(...at(node), 'volfile', '--json')).out), {
+		volfile: 'volume afr\nend-volume\n',
+	});
+	const down = await run('--run', '/nonexistent', 'heal', '--json');
+	t.is(down.code, EXIT.down);
+	t.like(JSON.parse(down.out), {error: {code: 'HEKAFS_NOT_RUNNING'}});
+	t.regex(down.err, /^hfs_config: hekafsd is not running/);
+});
+
+test('status --watch shows what has changed, and survives a hekafsd that goes away', async t => {
+	let health: 'healthy' | 'refusing' = 'healthy';
+	const node = await startNode({
+		report: () => ({...REPORT, time: new Date().toISOString(), health}),
+	});
+	const child = spawn(process.execPath, [PROGRAM, ...at(node), 'status', '--watch', '0.1', '--json']);
+	const ended = once(child, 'close');
+	const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
+	const next = async (): Promise<unknown> => JSON.parse(String((await lines.next()).value));
+	t.like(await next(), {health: 'healthy'});
+	health = 'refusing';
+	t.like(await next(), {health: 'refusing'});
+	await node[Symbol.asyncDispose]();
+	const gone = await next();
+	t.like(gone, {error: {code: 'HEKAFS_NOT_RUNNING'}});
+	child.kill('SIGINT');
+	t.deepEqual(await ended, [EXIT.down, null]);
+	// A look that was cut off has another message than the next one, which finds no socket.
+	const said = [JSON.stringify(gone)];
+	for await (const line of lines) said.push(line);
+	t.deepEqual(said, [...new Set(said)], 'nothing was said twice');
+	for (const line of said) t.like(JSON.parse(line), {error: {code: 'HEKAFS_NOT_RUNNING'}});
+});
+
+test('a report of another version is not shown as if it were understood', async t => {
+	await using node = await startNode({report: () => ({...REPORT, format: 3 as 2})});
+	const {code, err} = await run(...at(node), 'status');
+	t.is(code, EXIT.failure);
+	t.regex(err, /status report is not valid: .*unknown format/);
+});
+
+test('token prints the token alone on standard output, and rejects a wrong --ttl', async t => {
+	await using node = await startNode();
+	t.deepEqual(await run(...at(node), 'token', '--ttl', '15m'), {code: EXIT.ok, out: 'hekafs1.x\n', err: ''});
+	for (const ttl of ['0s', '31d', 'soon'])
+		t.is((await run(...at(node), 'token', '--ttl', ttl)).code, EXIT.usage);
+	t.deepEqual(node.calls, [{name: 'token', request: {ttlMs: 900_000}}]);
+});
+
+test('join rejects a mistyped token before it contacts hekafsd', async t => {
+	await using node = await startNode();
+	const {code, err} = await run(...at(node), 'join', 'hekafs1.x');
+	t.is(code, EXIT.usage);
+	t.regex(err, /mistyped[^]*hfs_config token/);
+	t.deepEqual(node.calls, []);
+});
+
+test('members lists role, state and fingerprint; remove takes a name', async t => {
+	await using node = await startNode();
+	const {out} = await run(...at(node), 'members');
+	t.regex(out, /^alpha \(local\) +server +up +(ab){8} +1{8}-/m);
+	t.regex(out, /^gamma +- +not-joined +- /m);
+	t.is((await run(...at(node), 'remove', 'beta')).code, EXIT.ok);
+	t.deepEqual(node.calls, [{name: 'remove', request: {node: NODE_B}}]);
+});
+
+test('locks: prints a table, and exits with 3 if the list is incomplete', async t => {
+	const beta = {node: 'beta', nodeUuid: NODE_B};
+	const lock = {
+		path: 'a',
+		kind: 'flock',
+		mode: 'shared',
+		state: 'held',
+		pid: 7,
+		command: null,
+		uid: 5,
+		user: null,
+	};
+	const complete = {locks: [{...beta, ...lock}], truncated: [], unreachable: [], membersKnown: true};
+	let reply: object = complete;
+	await using node = await startNode({
+		locks: {
+			answerPeer: async () => Promise.resolve({}),
+			answerControl: async (_body, {line}) => {
+				line(JSON.stringify(reply));
+				return Promise.resolve({text: ''});
+			},
+		},
+	});
+	t.deepEqual(await run(...at(node), 'locks'), {
+		code: EXIT.ok,
+		out: 'PATH  NODE  TYPE   MODE    STATE  PID  COMMAND  USER\na     beta  flock  shared  held   7    -        5\n',
+		err: '',
+	});
+	reply = {
+		...complete,
+		truncated: [{...beta, omitted: 1}],
+		unreachable: [{...beta, error: 'down'}],
+		membersKnown: false,
+	};
+	const {code, out, err} = await run(...at(node), 'locks', '--json');
+	t.is(code, EXIT.degraded);
+	t.deepEqual(JSON.parse(out), reply);
+	t.regex(err, /^1 more lock on beta .*\nCould not list the locks on beta: down\nNodes may be missing/);
+});

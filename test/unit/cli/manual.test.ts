@@ -1,0 +1,200 @@
+import {execFile, execFileSync, spawnSync} from 'node:child_process';
+import {mkdtempSync, readFileSync, rmSync, statSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import {fileURLToPath} from 'node:url';
+import test from 'ava';
+import {documentedCommands} from '../../../native-tests/support/documented.ts';
+import {leafCommands} from '../../../src/cli/manual/model.ts';
+import {
+	configModel,
+	configProgram,
+	daemonModel,
+	LOCKED_UPDATE,
+	manualPages,
+	MOUNT_EXITS,
+	overviewPage,
+	PASSED_OVER,
+} from '../../../src/cli/manual/pages.ts';
+import {code, terms, text, toRoff} from '../../../src/cli/manual/roff.ts';
+import {REASON_CODES} from '../../../src/membership/reason.ts';
+
+const help = async (program: string, ...words: readonly string[]): Promise<string> =>
+	await new Promise((resolve, reject) => {
+		const path = fileURLToPath(new URL(`../../../src/${program}`, import.meta.url));
+		execFile(process.execPath, [path, ...words, '--help'], {timeout: 30_000}, (error, out) => {
+			if (error === null) resolve(out);
+			else reject(new Error(`${program} --help failed`, {cause: error}));
+		});
+	});
+
+/** The help of one of hfs_config's commands, without a process for each. */
+const helpOf = (words: readonly string[]): string => {
+	const command = words.reduce(
+		(above, word) => above.commands.find(one => one.name() === word)!,
+		configProgram(),
+	);
+	let out = '';
+	command.configureOutput({writeOut: text => void (out += text)}).outputHelp();
+	return out;
+};
+
+/** What a reader of the page sees, on one line. */
+const readable = (roff: string): string =>
+	roff
+		.replaceAll(/\\f[BR]/g, '')
+		.replaceAll('\\-', '-')
+		.replaceAll('\\e', '\\')
+		.replaceAll('\\(aq', "'")
+		.replaceAll('\\(dq', '"')
+		.replaceAll('\\(ti', '~')
+		.replaceAll('\\(bu', '·')
+		.replaceAll('...', '…')
+		.replaceAll(/^\.(SH|SS|TP|PP|RS 4|RE|nf|fi)\b/gm, '')
+		.replaceAll(/[\s`]+/g, ' ');
+
+/** Flags, descriptions and examples of a help text, each as one line. */
+const facts = (out: string): string[] => {
+	const list: string[] = [];
+	for (const line of out.split('\n')) {
+		// "  --flag <value>  description", with the description going on in lines that are set in.
+		const option = /^ {2}((?:-\w, )?--\S+(?: [<[]\S+)?)\s{2,}(.*)$/.exec(line);
+		if (option !== null) list.push(option[1]!, option[2]!);
+		else if (/^ {4,}\S/.test(line) && list.length > 0) list.push(line.trim());
+		else if (/^ {2}hfs_config /.test(line)) list.push(line.trim());
+	}
+	return list
+		.map(fact => fact.replaceAll(/[\s`]+/g, ' '))
+		.filter(fact => fact !== 'display help for command');
+};
+
+const page = (name: string): string => {
+	const roff = manualPages().get(name);
+	if (roff === undefined) throw new Error(`no page ${name}`);
+	return readable(roff);
+};
+
+test('hfs_config(8) says what the help of each command says', async t => {
+	const manual = page('hfs_config.8');
+	const commands = leafCommands(configModel());
+	t.true(commands.length >= 10);
+	t.is(await help('commands/hfs-config.js', 'retire'), helpOf(['retire']));
+	for (const [words] of commands) {
+		const shown = helpOf(words);
+		t.regex(shown, /^Examples?: .*\n {2}\S/m, `${words.join(' ')} has an example`);
+		const found = facts(shown);
+		t.true(found.length > 0, words.join(' '));
+		for (const fact of found.filter(one => one !== '-h, --help'))
+			t.true(manual.includes(fact), `${words.join(' ')}: ${fact}`);
+	}
+});
+
+test('hekafsd(8) says what hekafsd --help says', async t => {
+	const manual = page('hekafsd.8');
+	const found = facts(await help('daemon/hekafsd.js'));
+	t.true(found.includes('--write-wait <s>'));
+	for (const fact of found) t.true(manual.includes(fact), fact);
+});
+
+// This file runs as dist/test/unit/cli/manual.test.js.
+const helper = (name: string): string =>
+	fileURLToPath(new URL(`../../../../packaging/${name}`, import.meta.url));
+const call = (name: string, ...args: readonly string[]) =>
+	spawnSync('sh', [helper(name), ...args], {encoding: 'utf8', timeout: 10_000});
+
+test('mount.hekafs(8) says what the helpers of mount(8) and umount(8) do', t => {
+	const manual = page('mount.hekafs.8');
+	for (const name of ['mount.hekafs', 'umount.fuse.hekafs']) {
+		const {status, stdout} = call(name, '--help');
+		t.is(status, 0);
+		const example = /^Example:\n {2}(.+)$/m.exec(stdout)?.[1];
+		t.true(example !== undefined && manual.includes(example), stdout);
+	}
+	for (const {long, value} of daemonModel().options)
+		if (value !== undefined && long !== '--mountpoint')
+			t.true(manual.includes(` ${long.slice(2)}=<${value}> `), long);
+	const passedOver = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/^\t([^()\n]+)\) ;;$/gm)]
+		.flatMap(([, patterns]) => patterns!.split(' | '))
+		.filter(pattern => pattern !== "''");
+	t.deepEqual(passedOver, [...PASSED_OVER]);
+	const samples = PASSED_OVER.map(pattern => pattern.replace('*', 'a')).join();
+	t.is(call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', samples).status, 0);
+	const wrong = call('mount.hekafs', 'hekafs', '/nowhere', '-f', '-o', `${samples},noise`);
+	t.deepEqual([wrong.status, wrong.stderr.includes("'noise'")], [1, true]);
+	const codes = [...readFileSync(helper('mount.hekafs'), 'utf8').matchAll(/\bexit (\d+)\b/g)];
+	t.deepEqual(
+		[...new Set(codes.map(([, code]) => Number(code)))].toSorted((a, b) => a - b),
+		MOUNT_EXITS.map(([code]) => code),
+	);
+});
+
+test('the commands by which hekafs(7) makes a cluster are those of the tour, which a native test runs', t => {
+	const [, blocks] = overviewPage.sections.find(([title]) => title === 'A CLUSTER OF THREE')!;
+	const commands = blocks.flatMap(block => (block.kind === 'code' ? block.lines : []));
+	t.true(commands.length >= 4);
+	const tour = readFileSync(fileURLToPath(new URL('../../../../docs/TOUR.md', import.meta.url)), 'utf8');
+	const toured = new Set(documentedCommands(tour).map(({command}) => command));
+	for (const command of commands) t.true(toured.has(command), command);
+});
+
+const tourLockCommands = (): readonly string[] =>
+	[
+		...readFileSync(new URL('../../../../docs/TOUR.md', import.meta.url), 'utf8').matchAll(
+			/^h\d# (.*\/\.lock\b.*)$/gm,
+		),
+	].map(([, command]) => command!);
+
+for (const [where, commands] of [
+	['hekafs(7)', LOCKED_UPDATE],
+	['the tour', tourLockCommands()],
+] as const)
+	test(`the flock recipe of ${where} creates a 0600 lock file and leaves the data readable`, t => {
+		const root = mkdtempSync(join(tmpdir(), 'hekafs-recipe-'));
+		t.teardown(() => rmSync(root, {recursive: true}));
+		const setup = ['umask 022', 'mkdir -p tenants/acme', 'echo 1 >tenants/acme/uid'];
+		const script = [...setup, ...commands].join('\n').replaceAll('/etc/hekafs', root);
+		execFileSync('sh', ['-ec', script], {cwd: root});
+		t.is(statSync(join(root, 'tenants/.lock')).mode & 0o777, 0o600);
+		t.is(statSync(join(root, 'tenants/acme/uid')).mode & 0o777, 0o644);
+	});
+
+test('hekafs(7) names every reason', t => {
+	for (const code of REASON_CODES) t.true(page('hekafs.7').includes(code), code);
+});
+
+test('what roff would take for its own is text', t => {
+	const roff = toRoff(
+		{
+			name: 'x',
+			section: 7,
+			summary: 's',
+			sections: [['A "B"', [text(".so /etc/passwd's `b-c`"), code('a\\nb', "'quoted"), terms(['.TH', '~'])]]],
+			seeAlso: ['x(7)'],
+		},
+		'1',
+	);
+	t.is(
+		roff,
+		`.TH "X" 7 "" "HekaFS 1" "HekaFS"
+.ad l
+.nh
+.SH NAME
+x \\- s
+.SH "A \\(dqB\\(dq"
+.PP
+\\&.so /etc/passwd\\(aqs \\fBb\\-c\\fR
+.PP
+.RS 4
+.nf
+a\\enb
+\\(aqquoted
+.fi
+.RE
+.TP
+\\fB\\&.TH\\fR
+\\(ti
+.SH "SEE ALSO"
+x(7)
+`,
+	);
+});

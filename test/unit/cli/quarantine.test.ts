@@ -1,0 +1,98 @@
+/** Versions of the quarantine come back where they were, and nowhere else. */
+import {
+	chmodSync,
+	closeSync,
+	existsSync,
+	mkdirSync,
+	mkdtempSync,
+	openSync,
+	readdirSync,
+	readFileSync,
+	rmSync,
+	statSync,
+	symlinkSync,
+	writeFileSync,
+} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {writeArchive} from '../../../src/backup/archive.ts';
+import {fullPath} from '../../../src/backup/scan.ts';
+import {putBack} from '../../../src/cli/quarantine.ts';
+import {type QuarantineItem} from '../../../src/repair/quarantine-item.ts';
+
+const {signal} = new AbortController();
+
+/** A tree, a directory beside it, and an archive of one path, which a brick had. */
+const prepared = async (
+	t: ExecutionContext,
+	/** Bytes in latin1. */
+	name: string,
+	about: Pick<QuarantineItem, 'kind' | 'type'>,
+): Promise<{
+	root: string;
+	outside: string;
+	restore: (to?: string, replace?: (file: Buffer) => Promise<unknown>) => Promise<string>;
+}> => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-quarantine-test-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	const [brick, root, outside] = ['brick', 'root', 'outside'].map(each => path.join(directory, each));
+	for (const each of [brick!, root!, outside!, path.join(brick!, 'd')]) mkdirSync(each);
+	const lost = fullPath(brick!, name);
+	if (about.type === 'file') writeFileSync(lost, 'lost');
+	else chmodSync(lost, 0o2750);
+	const archive = path.join(directory, 'a.tar.gz');
+	const fd = openSync(archive, 'wx');
+	await writeArchive({
+		root: brick!,
+		paths: [name],
+		compression: 'gzip',
+		fd,
+		signal,
+		onBytes: () => undefined,
+	});
+	closeSync(fd);
+	const item = {...about, pathBytes: Buffer.from(name, 'latin1').toString('base64')} as QuarantineItem;
+	const restore = async (to?: string, replace?: (file: Buffer) => Promise<unknown>): Promise<string> =>
+		putBack(item, archive, root!, {to, replace}, signal);
+	return {root: root!, outside: outside!, restore};
+};
+
+test('a name need not be UTF-8', async t => {
+	const {root, restore} = await prepared(t, 'd/gr\xfcn', {kind: 'data', type: 'file'});
+	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'its directory is missing');
+	mkdirSync(path.join(root, 'd'));
+	t.is(await restore(), path.join(root, 'd/gr\\xfcn'));
+	t.is(readFileSync(fullPath(root, 'd/gr\xfcn'), 'utf8'), 'lost');
+	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'something is there');
+	const asked: Buffer[] = [];
+	await restore(undefined, async file => Promise.resolve(asked.push(file)));
+	t.deepEqual(asked, [fullPath(root, 'd/gr\xfcn')], 'the name itself, not what people are shown');
+	await restore('d/other');
+	t.is(readFileSync(path.join(root, 'd/other'), 'utf8'), 'lost');
+	t.deepEqual(readdirSync(root), ['d']);
+});
+
+test('a symbolic link on the way leads nothing out of the tree', async t => {
+	const {root, outside, restore} = await prepared(t, 'd/f', {kind: 'data', type: 'file'});
+	symlinkSync(outside, path.join(root, 'd'));
+	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'});
+	await t.throwsAsync(restore('d/other'), {code: 'HEKAFS_REFUSED'});
+	t.deepEqual(readdirSync(outside), []);
+});
+
+test('a directory that still exists gets its mode again, and keeps what is in it', async t => {
+	const {root, restore} = await prepared(t, 'd', {kind: 'metadata', type: 'directory'});
+	mkdirSync(path.join(root, 'd/e'), {recursive: true});
+	await restore();
+	t.is(statSync(path.join(root, 'd')).mode & 0o7777, 0o2750);
+	t.true(existsSync(path.join(root, 'd/e')));
+	t.deepEqual(readdirSync(root), ['d']);
+});
+
+test('so does the root itself', async t => {
+	const {root, restore} = await prepared(t, '', {kind: 'metadata', type: 'directory'});
+	t.is(await restore(), root);
+	t.is(statSync(root).mode & 0o7777, 0o2750);
+	t.deepEqual(readdirSync(root), []);
+});

@@ -1,0 +1,180 @@
+/** Directories come back with their owners and modes, and nobody looks in before; unknown ones stay closed. */
+import {
+	chmodSync,
+	mkdirSync,
+	mkdtempSync,
+	readdirSync,
+	readFileSync,
+	rmSync,
+	statSync,
+	symlinkSync,
+	writeFileSync,
+} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import test from 'ava';
+import {
+	absentAmong,
+	exitOfRestore,
+	missingAbove,
+	putVersion,
+	withDirectories,
+} from '../../../src/cli/restore.ts';
+import {pathText} from '../../../src/journal/log.ts';
+
+const put = (root: string, file: string, content: string, isNew = false): boolean => {
+	const {uid, gid} = statSync(root);
+	return putVersion(root, file, {mode: 0o640, uid, gid}, {content: Buffer.from(content), isNew});
+};
+
+const modeOf = (file: string): string => (statSync(file).mode & 0o7777).toString(8);
+
+test('missing directories are closed until all is in them, then as they were; unknown ones stay closed', async t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	const {uid, gid} = statSync(root);
+	const tenants = path.join(root, 'tenants');
+	mkdirSync(tenants);
+	chmodSync(tenants, 0o755);
+	const [acme, old, secret] = ['acme', 'acme/old', 'acme/secret'].map(name => path.join(tenants, name));
+	const missing = missingAbove([path.join(secret!, 'key'), path.join(old!, 'f'), path.join(tenants, 'g')]);
+	t.deepEqual(missing, [acme, old, secret]);
+	const gone = new Map(
+		[
+			{path: acme!, mode: 0o2755},
+			{path: secret!, mode: 0o510},
+		].map(({path: of, mode}) => [of, {renamed: false, directory: {mode, uid, gid}}]),
+	);
+	gone.set(old!, {renamed: false} as never);
+	const said: string[] = [];
+	const fail = new Error('no space');
+	const failed = withDirectories(root, missing, gone, {
+		say: line => said.push(line),
+		fill() {
+			t.deepEqual(missing.map(modeOf), ['700', '700', '700']);
+			throw fail;
+		},
+	});
+	t.is(await t.throwsAsync(failed), fail);
+	t.deepEqual(missing.map(modeOf), ['2755', '700', '510']);
+	t.is(said.length, 3);
+	t.regex(said[1]!, /acme\/old .* is not known/);
+	rmSync(acme!, {recursive: true});
+	const closed = await withDirectories(root, missing, gone, {say: () => undefined, fill: () => undefined});
+	t.deepEqual(closed, [old]);
+	t.is(exitOfRestore(closed), 3);
+	t.is(exitOfRestore([]), 0);
+});
+
+test('directories get their owners although one of them can not be had any more, and that is told', async t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	const {uid, gid} = statSync(root);
+	const [a, b] = [path.join(root, 'a'), path.join(root, 'b')];
+	const gone = new Map([a, b].map(of => [of, {renamed: false, directory: {mode: 0o750, uid, gid}}]));
+	const said: string[] = [];
+	const making = withDirectories(root, [a, b], gone, {
+		say: line => said.push(line),
+		fill: () => rmSync(b, {recursive: true}),
+	});
+	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+	t.is(modeOf(a), '750');
+	t.regex(said[0]!, new RegExp(`b was missing .* for root alone still.* chown ${uid}:${gid}, chmod 750`));
+});
+
+test('where no directory can be made, that is refused', async t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	writeFileSync(path.join(root, 'file'), '');
+	const making = withDirectories(root, [path.join(root, 'file', 'd')], new Map(), {
+		say: () => undefined,
+		fill: () => undefined,
+	});
+	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+});
+
+test('a file is replaced as a whole; where it can not be put nothing is left', t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-put-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	const file = path.join(root, 'v1');
+	for (const content of ['one', 'two']) put(root, file, content);
+	t.is(readFileSync(file, 'utf8'), 'two');
+	t.is(statSync(file).mode & 0o7777, 0o640);
+	t.deepEqual(readdirSync(root), ['v1']);
+	// A file where a directory has to be.
+	writeFileSync(path.join(root, 'file'), '');
+	t.throws(() => put(root, path.join(root, 'file', 'x'), ''), {code: 'HEKAFS_REFUSED'});
+});
+
+test('a symbolic link that a user has put in the place of a directory leads nothing out of the tree', async t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-link-'));
+	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
+	const [root, outside] = [path.join(directory, 'root'), path.join(directory, 'outside')] as const;
+	mkdirSync(root);
+	mkdirSync(outside);
+	symlinkSync(outside, path.join(root, 'sub'));
+	const file = path.join(root, 'sub', 'x.sh');
+	t.throws(() => put(root, file, 'evil'), {code: 'HEKAFS_REFUSED'});
+	const fill = (): void => undefined;
+	const making = withDirectories(root, [path.join(root, 'sub', 'd')], new Map(), {say: fill, fill});
+	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
+	// It takes the place of a directory that was just made, before that gets its owner and mode.
+	const made = path.join(root, 'made');
+	const mode = modeOf(outside);
+	const {uid, gid} = statSync(root);
+	const gone = new Map([[made, {renamed: false, directory: {mode: 0o777, uid, gid}}]]);
+	const exchanged = withDirectories(root, [made], gone, {
+		say: () => undefined,
+		fill() {
+			rmSync(made, {recursive: true});
+			symlinkSync(outside, made);
+		},
+	});
+	await t.throwsAsync(exchanged, {code: 'HEKAFS_REFUSED'});
+	t.is(modeOf(outside), mode);
+	t.deepEqual(readdirSync(outside), []);
+});
+
+test('a file that was made meanwhile stays', t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-again-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	const file = path.join(root, 'f');
+	t.true(put(root, file, 'old', true));
+	writeFileSync(file, 'new');
+	t.false(put(root, file, 'old', true));
+	t.is(readFileSync(file, 'utf8'), 'new');
+	t.is(statSync(file).nlink, 1);
+	t.deepEqual(readdirSync(root), ['f']);
+});
+
+test('what is missing is found by its exact name; what can not be restored is named and stops nothing', t => {
+	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-absent-'));
+	t.teardown(() => rmSync(root, {recursive: true, force: true}));
+	writeFileSync(path.join(root, 'here'), '');
+	symlinkSync('.', path.join(root, 'link'));
+	const names = ['here', 'link/here', 'link/x', 'a/mnt-my\\x2ddata.mount', 'gr\u00fcn'].map(name =>
+		Buffer.from(name),
+	);
+	const versions = [...names, Buffer.from([0x61, 0xff])].map(name => ({
+		version: 'ab'.repeat(32),
+		time: 'T',
+		size: 3,
+		mode: 0o600,
+		uid: 1,
+		gid: 2,
+		path: pathText(name),
+		pathBytes: name.toString('base64'),
+		removed: true,
+		content: '',
+	}));
+	const {absent, left} = absentAmong(versions, {root, top: root});
+	t.deepEqual(
+		absent.map(({file}) => path.relative(root, file)),
+		['a/mnt-my\\x2ddata.mount', 'gr\u00fcn'],
+	);
+	t.deepEqual(
+		left.map(each => each.path),
+		['link/x', 'a\\xff'],
+	);
+	t.is(exitOfRestore([], left), 3);
+});

@@ -1,0 +1,45 @@
+import {readFileSync} from 'node:fs';
+import test from 'ava';
+import {STOP_DEADLINE_MS, stopParts} from '../../../src/daemon/shutdown.ts';
+
+test('parts end in their order; one that fails and one that hangs are told, and hold up no other', async t => {
+	const ended: string[] = [];
+	const told: string[] = [];
+	await stopParts(
+		text => told.push(text),
+		{
+			first: () => void ended.push('first'),
+			fails: () => Promise.reject(new Error('no')),
+			throws: () => {
+				throw new Error('not at all');
+			},
+			hangs: () => new Promise(() => undefined),
+			last: () => void ended.push('last'),
+		},
+		50,
+	);
+	t.deepEqual(ended, ['first', 'last']);
+	t.is(told.length, 3);
+	t.regex(
+		told.join('\n'),
+		/^stopping fails: .*no\nstopping throws: .*not at all\nstopping hangs: it has not ended after 50 ms$/s,
+	);
+});
+
+const read = (path: string): string => readFileSync(new URL(`../../../../${path}`, import.meta.url), 'utf8');
+const UNIT = 'packaging/systemd/hekafsd.service';
+const UMOUNT = 'packaging/umount.fuse.hekafs';
+
+test('whoever ends hekafsd waits longer than it may take to end itself', t => {
+	const limits: ReadonlyArray<readonly [string, RegExp]> = [
+		[UNIT, /^TimeoutStopSec=(\d+)$/m],
+		[UMOUNT, /^readonly LIMIT_S=(\d+)$/m],
+		['packaging/debian/hekafs.postinst', /"\$tries" -lt (\d+)/],
+		['packaging/debian/hekafs.prerm', /"\$tries" -lt (\d+)/],
+		['scripts/down.sh', /^readonly STOP_LIMIT_S=(\d+)$/m],
+	];
+	const seconds = STOP_DEADLINE_MS / 1000;
+	for (const [path, limit] of limits) t.true(Number(limit.exec(read(path))?.[1]) > seconds, path);
+	for (const path of [UNIT, UMOUNT, 'docs/INTERFACE.md'])
+		t.regex(read(path), new RegExp(`(SIGKILL after ${seconds} s|after ${seconds} s it kills itself)`), path);
+});

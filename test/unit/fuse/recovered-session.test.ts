@@ -1,0 +1,60 @@
+/** What becomes of requests that a killed process has read and not answered. */
+import test from 'ava';
+import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
+import {recallRequests, takeAll} from '../../../src/fuse/recovered-session.ts';
+import {OPCODE} from '../../../src/fuse/wire/abi.ts';
+import {RequestBuffer} from '../../../src/fuse/wire/request.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
+
+const NEWEST = 1_000_000n;
+const WAITS = NEWEST - 100n;
+const OLD = 2n;
+
+/** A request with that number, as it lies in a file. */
+const request = (number: bigint): string => {
+	const buffers = createQueueBuffers(4, 0, 64);
+	const message = Buffer.alloc(64);
+	message.writeBigUInt64LE(number, 8);
+	new RequestQueue(buffers).push(message, 64, 1, Number(number), 0, 0);
+	return takeAll(new RequestQueue(buffers))[0]!;
+};
+
+const recall = (hasResend: boolean) => {
+	const sent: Buffer[] = [];
+	const left = {waiting: [request(WAITS)], killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]}};
+	const taken = recallRequests(left, message => {
+		sent.push(Buffer.from(message));
+		return hasResend ? message.length : -ERRNO.EINVAL;
+	});
+	return {taken, sent, left};
+};
+
+test('the kernel gives them out again, also those that wait for a lock', t => {
+	const {taken, sent} = recall(true);
+	t.deepEqual(taken, []);
+	t.deepEqual(sent, [Buffer.from([16, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])]);
+});
+
+test('a kernel that can not gets EIO for each that may be under way, and none for who waits for a lock', t => {
+	const {taken, sent, left} = recall(false);
+	t.deepEqual(taken.slice(0, -1), left.waiting);
+	const release = new RequestBuffer(4096);
+	t.is(release.parse(Buffer.from(taken.at(-1)!, 'base64').copy(release.memory)), undefined);
+	t.deepEqual([release.opcode, release.nodeid, release.fh], [OPCODE.RELEASE, 7, 9]);
+	const answers = sent.slice(1);
+	const numbers = answers.map(answer => answer.readBigUInt64LE(8));
+	t.true(answers.every(answer => answer.readInt32LE(4) === -ERRNO.EIO && answer.length === 16));
+	for (const number of [OLD, WAITS - 2n, WAITS + 2n, NEWEST, NEWEST + 2n])
+		t.true(numbers.includes(number), `${number}`);
+	t.false(numbers.includes(WAITS));
+	t.false(numbers.includes(0n), 'that would be a notification');
+});
+
+test('after a reload only who waits for a lock is left', t => {
+	const waiting = [request(WAITS)];
+	const never = (): number => {
+		t.fail('sent');
+		return 0;
+	};
+	t.is(recallRequests({waiting}, never), waiting);
+});

@@ -1,0 +1,33 @@
+/** What changes that were cut off leave in a brick, as far as it needs no GlusterFS and no root. */
+import {existsSync} from 'node:fs';
+import {link, mkdir, mkdtemp, rm, writeFile} from 'node:fs/promises';
+import os from 'node:os';
+import {dirname, join} from 'node:path';
+import test from 'ava';
+import {mendHalfMade} from '../../../src/gluster/dirty-flags.ts';
+
+const NAMED = '11111111-0000-4000-8000-000000000000';
+const NAMELESS = '22222222-0000-4000-8000-000000000000';
+const NOT_LISTED = '33333333-0000-4000-8000-000000000000';
+
+test('a handle to which no name belongs is removed when it is to be healed', async t => {
+	const brick = await mkdtemp(join(os.tmpdir(), 'hekafs-brick-'));
+	t.teardown(async () => rm(brick, {recursive: true}));
+	t.is(await mendHalfMade(brick, 0), 0, 'a new brick has no index');
+	const index = join(brick, '.glusterfs/indices/xattrop');
+	await mkdir(index, {recursive: true});
+	const handleOf = (gfid: string): string =>
+		join(brick, '.glusterfs', gfid.slice(0, 2), gfid.slice(2, 4), gfid);
+	for (const gfid of [NAMED, NAMELESS, NOT_LISTED]) {
+		await mkdir(dirname(handleOf(gfid)), {recursive: true});
+		await writeFile(handleOf(gfid), 'content');
+		if (gfid !== NOT_LISTED) await writeFile(join(index, gfid), '');
+	}
+	await link(handleOf(NAMED), join(brick, 'name'));
+	t.is(await mendHalfMade(brick, 60_000), 0, 'it may be about to get its name');
+	t.is(await mendHalfMade(brick, 0), 1);
+	t.deepEqual(
+		[NAMED, NAMELESS, NOT_LISTED].map(gfid => existsSync(handleOf(gfid))),
+		[true, false, true],
+	);
+});

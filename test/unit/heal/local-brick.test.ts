@@ -1,0 +1,125 @@
+import test from 'ava';
+import {HekafsError} from '../../../src/errors.ts';
+import {prepare, startHealingFenced} from '../../../src/heal/local-brick.ts';
+import {type ServerSet} from '../../../src/membership/server-set.ts';
+import {setOf} from '../../support/sets.ts';
+import {SimulatedRun} from '../../support/simulated-run.ts';
+
+/** Node 3 of three servers, whose brick can't be moved any more. */
+const withDeadDisk = async () => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.rest();
+	const machine = run.cluster.machine(3);
+	machine.isDiskReadOnly = true;
+	return {run, machine, old: machine.state!.brick!.directory};
+};
+
+test('a server leaves though its brick can not be moved aside; it is kept, and never served again', async t => {
+	const {run, machine, old} = await withDeadDisk();
+	await run.require({kind: 'retire', node: 3, subject: 3});
+	await run.rest();
+	t.deepEqual(run.servers(), [1, 2]);
+	t.is(machine.state?.retired?.directory, old);
+
+	t.like(await run.request({kind: 'serve', node: 3}), {failed: 'EROFS: read-only file system'});
+	machine.isDiskReadOnly = false;
+	await run.require({kind: 'serve', node: 3});
+	await run.rest();
+	t.deepEqual(run.servers(), [1, 2, 3]);
+	t.not(machine.brick?.directory, old);
+	t.true(machine.directories.has(old));
+});
+
+test('nor does that keep one from the filesystem that was retired while it was away', async t => {
+	const {run, machine, old} = await withDeadDisk();
+	run.cluster.powerOff(3);
+	await run.pass(5000);
+	await run.require({kind: 'retire', node: 1, subject: 3});
+	await run.rest();
+	t.is(machine.state?.retired?.directory, old);
+});
+
+test('a new brick that another server can’t connect to does not join', async t => {
+	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
+	await run.rest();
+	const machine = run.cluster.machine(1);
+	machine.isWalledOff = true;
+	const refused = await run.request({kind: 'serve', node: 2});
+	t.regex(JSON.stringify(refused), /server 00000001.* can't connect to the new brick at /);
+	await run.rest();
+	t.deepEqual(run.servers(), [1]);
+	machine.isWalledOff = false;
+	await run.require({kind: 'serve', node: 2});
+	await run.rest();
+	t.deepEqual(run.servers(), [1, 2]);
+});
+
+test('a server whose whole state directory is on a dead disk can leave', async t => {
+	const {run, machine, old} = await withDeadDisk();
+	const {stateStore} = run.cluster.daemon(3).node.ports;
+	const write = (): never => {
+		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
+	};
+	Object.assign(stateStore, {write});
+	machine.directories.delete(old);
+	machine.brick = undefined;
+	await run.pass(5000);
+	await run.request({kind: 'retire', node: 3, subject: 3});
+	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
+});
+
+test('no self-heal daemon is started for a change that was undone while it waited for its turn', async t => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
+	await run.rest();
+	const {node} = run.cluster.daemon(1);
+	const started: ServerSet[] = [];
+	Object.assign(node.ports.bricks, {
+		startSelfHeal: async (set: ServerSet) => Promise.resolve(started.push(set)),
+	});
+	const from = node.state!.set;
+	await t.throwsAsync(startHealingFenced(node, {from, to: setOf(from.epoch + 1, [1, 2, 3])}), {
+		code: 'HEKAFS_BUSY',
+	});
+	t.deepEqual(started, []);
+});
+
+/** Three servers, of which the third is dead. */
+const withDeadServer = async (): Promise<SimulatedRun> => {
+	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
+	await run.rest();
+	run.cluster.powerOff(3);
+	await run.pass(5000);
+	return run;
+};
+
+test('no index is saved for a change that was undone while it waited for its turn', async t => {
+	const first = await withDeadServer();
+	const pending = () => first.cluster.machine(2).state!.pending;
+	Object.assign(first.cluster.daemon(1).node.ports.bricks, {blames: async () => Promise.resolve(1)});
+	void first.begin({kind: 'retire', node: 1, subject: 3});
+	await first.pass(10_000, () => pending() !== null);
+	const {change} = pending()!;
+
+	// The same cluster once more, before that change.
+	const run = await withDeadServer();
+	const {node} = run.cluster.daemon(2);
+	const preparing = prepare(node, change);
+	node.vote(change, {kind: 'abandon'});
+	await run.pass(1000);
+	t.like(await preparing, {kind: 'yes'});
+	t.is(run.cluster.machine(2).brick!.disk.saved.size, 0);
+});
+
+for (const shrinks of [true, false])
+	test(`retiring a dead server ${shrinks ? 'waits while its backlog shrinks' : 'gives up when nothing moves'}`, async t => {
+		const run = await withDeadServer();
+		const {ports} = run.cluster.daemon(1).node;
+		const healedAtMs = ports.now() + 40_000;
+		const blames = async (_directory: string, among: readonly unknown[]): Promise<number> => {
+			const leftMs = Math.max(0, healedAtMs - ports.now());
+			return Promise.resolve(among.length === 1 && shrinks ? leftMs : Math.min(1, leftMs));
+		};
+		Object.assign(ports.bricks, {blames});
+		const outcome = await run.request({kind: 'retire', node: 1, subject: 3});
+		t.is(run.cluster.machine(1).state!.set.servers.length, shrinks ? 2 : 3, JSON.stringify(outcome));
+	});

@@ -1,0 +1,66 @@
+/** Before a node is healthy all nodes have their locks back; in a large cluster that takes few requests. */
+import {setImmediate as tick} from 'node:timers/promises';
+import test from 'ava';
+import {HekafsError} from '../../../src/errors.ts';
+import {AllReady} from '../../../src/heal/readiness.ts';
+import {type Node} from '../../../src/heal/controller-state.ts';
+import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
+import {type PeerRequest} from '../../../src/heal/ports.ts';
+import {type NodeUuid} from '../../../src/membership/ids.ts';
+import {setOf, uuidOf} from '../../support/sets.ts';
+
+const NODES = 50;
+const SET = setOf(1, [1, 2, 3]);
+const NUMBERS = Array.from({length: NODES}, (_, i) => i + 1);
+
+const clusterOf = () => {
+	const state = {requests: 0, down: new Set<number>(), withoutLocks: new Set<number>()};
+	const post = async (peer: NodeUuid, request: PeerRequest): Promise<void> => {
+		state.requests++;
+		await tick();
+		const n = NUMBERS.find(each => uuidOf(each) === peer)!;
+		if (state.down.has(n)) throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'it is down');
+		await nodes[n - 1]!.handler.locks({...request, reason: ''});
+	};
+	const nodes = NUMBERS.map((n): {readonly all: AllReady; readonly handler: PeerHandler} => {
+		const overlay = {keepLocks: async () => Promise.resolve(!state.withoutLocks.has(n))};
+		const ports = {overlay, peers: {post}};
+		// A cast, because a real Node needs some forty ports and fields; AllReady and `locks` read only these.
+		const node = {self: uuidOf(n), changing: false, ports} as unknown as Node;
+		const members = NUMBERS.map(each => ({
+			uuid: uuidOf(each),
+			addresses: [],
+			connected: true,
+			answers: true,
+		}));
+		const all = new AllReady(node, () => members);
+		return {all, handler: new PeerHandler(node, () => undefined, all)};
+	});
+	return {state, require: async (n: number) => nodes[n - 1]!.all.require(SET)};
+};
+
+test('when all nodes want to know at once, the requests grow with the nodes and not with their square', async t => {
+	const {state, require} = clusterOf();
+	await Promise.all(NUMBERS.map(require));
+	t.true(state.requests < 7 * NODES, `${state.requests}`);
+});
+
+for (const down of [[], [1], [1, 2, 3]])
+	test(`a node that lacks its locks holds up every other, also when ${down.length} config servers don't answer`, async t => {
+		const {state, require} = clusterOf();
+		state.down = new Set(down);
+		state.withoutLocks.add(40);
+		for (const n of [3, 20]) await t.throwsAsync(require(n), {code: 'HEKAFS_BUSY'});
+		state.withoutLocks.clear();
+		await require(20);
+	});
+
+test('who asks during a round of questions gets the answers of a later one', async t => {
+	const {state, require} = clusterOf();
+	const first = require(20);
+	// Until the server has sent its questions.
+	while (state.requests < 2) await tick();
+	const before = state.requests;
+	await Promise.all([first, require(21)]);
+	t.is(state.requests - before, 1 + NODES - 1);
+});

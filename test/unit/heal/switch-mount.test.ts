@@ -1,0 +1,147 @@
+import test, {type ExecutionContext} from 'ava';
+import {HekafsError} from '../../../src/errors.ts';
+import {reconnect} from '../../../src/heal/switch-mount.ts';
+import {lookThrough} from '../../../src/heal/probe.ts';
+import {Node, type Ports} from '../../../src/heal/controller-state.ts';
+import {type GenerationMount} from '../../../src/heal/ports.ts';
+import {Gate} from '../../../src/membership/gate.ts';
+import {type Generation} from '../../../src/membership/ids.ts';
+import {FakeClock} from '../../support/fake-clock.ts';
+import {atOnce, memoryStore, treeOfSet, noBacking} from '../../support/memory-store.ts';
+import {setOf, uuidOf} from '../../support/sets.ts';
+import {type Daemon} from '../../support/simulated-daemon.ts';
+import {SimulatedRun} from '../../support/simulated-run.ts';
+
+const SET = setOf(3, [1, 2, 3]);
+
+/**
+ * Quorum is back: a new generation and the mount in use race for it.
+ * @param times in ms from now, when each mount gets quorum, new ones so long after they are mounted; and when a newer set is heard of
+ */
+const race = async (
+	t: ExecutionContext,
+	times: {readonly old: number; readonly fresh: number; readonly newerSet?: number; readonly isRight?: true},
+): Promise<{readonly inUse: number; readonly afterMs: number; readonly failed: unknown}> => {
+	const clock = new FakeClock();
+	const beganMs = clock.now();
+	const store = memoryStore(treeOfSet(SET), {}, atOnce);
+	const ended: number[] = [];
+	const mountAt = (generation: number, rightAtMs: number): GenerationMount => ({
+		generation: generation as Generation,
+		set: SET,
+		path: `/gen/${generation}`,
+		backingOf: noBacking,
+		looking: store,
+		store,
+		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
+		up: async () => {
+			if (ended.includes(generation) || clock.now() < rightAtMs) throw new Error('ENOTCONN');
+			return new Set([1, 2].map(uuidOf));
+		},
+		reachable: async () => Promise.resolve(new Set([1, 2].map(uuidOf))),
+		alive: async () => Promise.resolve(!ended.includes(generation)),
+		end: async () => Promise.resolve(void ended.push(generation)),
+	});
+	let mounted = 1;
+	// Only what a reconnect calls: a whole set of ports would be a second simulated daemon.
+	const node = new Node(uuidOf(1), {
+		gate: new Gate(undefined, clock.now),
+		stateStore: {
+			read: () => undefined,
+			write: () => undefined,
+		},
+		mounts: {
+			mount: async () => Promise.resolve(mountAt(++mounted, clock.now() + times.fresh)),
+			expect: () => undefined,
+		},
+		overlay: {switchTo: async () => Promise.resolve()},
+		log: () => undefined,
+		now: clock.now,
+		after: clock.after,
+	} as unknown as Ports);
+	node.current = mountAt(1, beganMs + times.old);
+	node.look = times.isRight === true ? {kind: 'local'} : await lookThrough(mountAt(0, Infinity));
+	let afterMs = NaN;
+	node.switched = () => (afterMs = clock.now() - beganMs);
+	const done = reconnect(node, SET).then(
+		() => undefined,
+		(error: unknown) => error,
+	);
+	if (times.newerSet !== undefined) clock.after(times.newerSet, () => (node.heardEpoch = SET.epoch + 1));
+	await clock.advance(60_000);
+	const inUse = node.current.generation;
+	t.is(ended.length, mounted - 1, 'every other mount was ended');
+	t.false(ended.includes(inUse));
+	return {inUse, afterMs, failed: await done};
+};
+
+test('a new generation is in use at once, long before the old client tries again', async t => {
+	const {inUse, afterMs} = await race(t, {old: 2900, fresh: 100});
+	t.is(inUse, 2);
+	t.true(afterMs < 300, `${afterMs}`);
+});
+
+test('the mount in use goes on when it is first: a new client waits for a server that does not answer', async t => {
+	const {inUse, afterMs} = await race(t, {old: 2000, fresh: 10_000});
+	t.is(inUse, 1);
+	t.true(afterMs >= 2000 && afterMs < 2300, `${afterMs}`);
+});
+
+test('when neither finds a quorum, that is said, and nothing is left mounted of it', async t => {
+	const {inUse, failed} = await race(t, {old: Infinity, fresh: Infinity});
+	t.is(inUse, 1);
+	t.regex(String(failed), /can't be used: ENOTCONN/);
+});
+
+test('a newer set that is heard of ends it at once, and is no failure', async t => {
+	const {inUse, failed} = await race(t, {old: Infinity, fresh: Infinity, newerSet: 500});
+	t.is(inUse, 1);
+	t.is(failed, undefined);
+});
+
+test('when another mount has come into use meanwhile nothing is mounted', async t => {
+	const {afterMs} = await race(t, {old: 0, fresh: 100, isRight: true});
+	t.is(afterMs, NaN, 'nothing was switched');
+});
+
+/** Node 4, which only uses the filesystem of the others, when these have a new set. */
+const followerOf = async (broken: (daemon: Daemon) => void): Promise<Daemon> => {
+	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
+	await run.rest();
+	const daemon = run.cluster.daemon(4);
+	broken(daemon);
+	await run.require({kind: 'retire', node: 3, subject: 3});
+	await run.pass(30_000);
+	return daemon;
+};
+
+test('a node without a brick follows though its disk is full, once, and leaves no mount behind', async t => {
+	const full = (): never => {
+		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
+	};
+	const {machine, node, gate, mounts} = await followerOf(daemon => {
+		Object.assign(daemon.node.ports.stateStore, {write: full});
+	});
+	t.is(gate.state, 'open');
+	t.is(node.state!.set.servers.length, 2);
+	t.is(machine.state!.set.servers.length, 3);
+	t.deepEqual(
+		[...mounts].map(({generation}) => Number(generation)),
+		[2],
+	);
+	t.is(node.problems.size, 0);
+});
+
+test('a mount that the overlay does not take is ended', async t => {
+	let tried = 0;
+	const {mounts} = await followerOf(daemon => {
+		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
+		const switchTo = async (): Promise<never> => {
+			tried++;
+			throw new HekafsError('HEKAFS_TIMEOUT', 'opening it takes too long');
+		};
+		Object.assign(daemon.node.ports.overlay, {switchTo});
+	});
+	t.true(tried > 5, `${tried}`);
+	t.true(mounts.size <= 2, `${mounts.size} mounts: the one in use, and one that is tried`);
+});

@@ -1,0 +1,56 @@
+/** What is told of changes of which there are no records. */
+import test from 'ava';
+import {type Dirent} from '../../../src/backing/directory.ts';
+import {missedIn} from '../../../src/inotify/replay.ts';
+
+const SINCE_MS = 1_700_000_000_000;
+
+const entry = (name: string, changedMs: number, isDirectory = false): Dirent => ({
+	name: Buffer.from(name),
+	ino: `ino of ${name}`,
+	isDirectory,
+	stamp: '',
+	changedMs,
+});
+const filesWith = (entries: readonly Dirent[] | null) => ({entries: async () => Promise.resolve(entries)});
+
+test('names that came and went, and files that were changed since', async t => {
+	const files = filesWith([
+		entry('old', SINCE_MS - 60_000),
+		entry('changed', SINCE_MS + 1),
+		entry('new', SINCE_MS + 1),
+		entry('sub', SINCE_MS + 1, true),
+		entry('.hekafs', SINCE_MS + 1, true),
+	]);
+	const known = new Map(['old', 'changed', 'gone'].map(name => [name, undefined]));
+	t.deepEqual(await missedIn(files, '', known, SINCE_MS), [
+		{kind: 'vanish', path: 'gone', isDirectory: false, ino: null},
+		{kind: 'written', path: 'changed'},
+		{kind: 'appear', path: 'new', isDirectory: false},
+		{kind: 'written', path: 'new'},
+		{kind: 'appear', path: 'sub', isDirectory: true},
+		{kind: 'attributes', path: 'sub'},
+	]);
+	t.deepEqual(await missedIn(filesWith([entry('new', SINCE_MS)]), 'd', new Map(), SINCE_MS), [
+		{kind: 'appear', path: 'd/new', isDirectory: false},
+		{kind: 'written', path: 'd/new'},
+	]);
+	t.deepEqual(await missedIn(filesWith(null), 'd', known, SINCE_MS), [], 'no directory');
+});
+
+test('who watches a file itself is told of its end, though there is another one of that name', async t => {
+	const watched = (ino: string, isDirectory = false) => ({ino, isDirectory});
+	const files = filesWith([entry('same', SINCE_MS), entry('replaced', SINCE_MS)]);
+	const known = new Map([
+		['same', watched('ino of same')],
+		['replaced', watched('former')],
+		['gone', watched('directory', true)],
+	]);
+	t.deepEqual(await missedIn(files, '', known, SINCE_MS), [
+		{kind: 'vanish', path: 'gone', isDirectory: true, ino: 'directory'},
+		{kind: 'written', path: 'same'},
+		{kind: 'vanish', path: 'replaced', isDirectory: false, ino: 'former'},
+		{kind: 'appear', path: 'replaced', isDirectory: false},
+		{kind: 'written', path: 'replaced'},
+	]);
+});

@@ -1,0 +1,106 @@
+/** What the serving threads report to the follower. */
+import test from 'ava';
+import {ChangedRing, createChangedRing} from '../../../src/mirror/dirty-queue.ts';
+
+const HEAD = 0;
+const ENTRIES = 2048;
+
+test('what was noted is taken once, in order; a path that is too long counts as a change somewhere', t => {
+	const ring = new ChangedRing(createChangedRing());
+	ring.noteName(Buffer.from('d/a'), {isRenamed: true, isMade: true});
+	ring.noteFile((1n << 64n) - 1n, null);
+	ring.noteFile(7n, Buffer.from('b'));
+	const taken = ring.takeFrom(0)!;
+	t.deepEqual(taken.changes, [
+		{file: 0n, path: 'd/a', isRenamed: true, isMade: true},
+		{file: (1n << 64n) - 1n, path: null, isRenamed: false, isMade: false},
+		{file: 7n, path: 'b', isRenamed: false, isMade: false},
+	]);
+	for (const length of [368, 369]) ring.noteFile(7n, Buffer.alloc(length, 'x'));
+	t.deepEqual(ring.takeFrom(taken.next)!.changes, [
+		{file: 7n, path: 'x'.repeat(368), isRenamed: false, isMade: false},
+		{file: 0n, path: null, isRenamed: false, isMade: false},
+	]);
+	t.deepEqual(ring.takeFrom(ring.head)!.changes, []);
+});
+
+test('an entry that is still being written is not taken, nor what comes behind it', t => {
+	const buffer = createChangedRing();
+	const ring = new ChangedRing(buffer);
+	ring.noteFile(1n, Buffer.from('whole'));
+	// Another thread has its place, and has written nothing yet.
+	Atomics.add(new Int32Array(buffer), HEAD, 1);
+	ring.noteFile(3n, null);
+	const first = ring.takeFrom(0)!;
+	t.deepEqual(
+		first.changes.map(({file}) => file),
+		[1n],
+	);
+	t.is(first.next, 1);
+	t.deepEqual(ring.takeFrom(first.next), {changes: [], next: 1});
+});
+
+test('more than the ring holds is told as such, and the next lap is taken as the first', t => {
+	const ring = new ChangedRing(createChangedRing());
+	for (let i = 0; i < ENTRIES; i++) ring.noteFile(BigInt(i), null);
+	t.is(ring.takeFrom(0)!.changes.length, ENTRIES);
+	ring.noteFile(9999n, null);
+	t.is(ring.takeFrom(0), undefined);
+	t.deepEqual(
+		ring.takeFrom(ENTRIES)!.changes.map(({file}) => file),
+		[9999n],
+	);
+});
+
+test('one thread takes only whole entries while another writes them', async t => {
+	const buffer = createChangedRing();
+	const {Worker} = await import('node:worker_threads');
+	const COUNT = 200_000;
+	const worker = new Worker(
+		`const {workerData: d} = require('node:worker_threads');
+		import(d.module).then(({ChangedRing}) => {
+			const ring = new ChangedRing(d.buffer);
+			for (let i = 0; i < d.count; i++) ring.noteFile(BigInt(i), Buffer.from(String(i).repeat(8)));
+		});`,
+		{
+			eval: true,
+			workerData: {
+				buffer,
+				count: COUNT,
+				module: new URL('../../../src/mirror/dirty-queue.js', import.meta.url).href,
+			},
+		},
+	);
+	const ring = new ChangedRing(buffer);
+	let seen = 0;
+	let taken = 0;
+	let torn = 0;
+	while (seen < COUNT) {
+		await ring.beyond(seen);
+		const got = ring.takeFrom(seen);
+		for (const {file, path} of got?.changes ?? []) if (path !== String(file).repeat(8)) torn++;
+		taken += got?.changes.length ?? 0;
+		seen = got?.next ?? ring.head;
+	}
+	await worker.terminate();
+	t.is(torn, 0);
+	t.true(taken > 0);
+	t.log(`${taken} of ${COUNT} entries were taken one by one`);
+});
+
+test('a name that was made is awaited until it is copied, or gone again', t => {
+	const ring = new ChangedRing(createChangedRing());
+	const names = ['copied', 'written', 'removed', 'other'].map(name => Buffer.from(name));
+	const [copied, written, removed] = names as [Buffer, Buffer, Buffer];
+	ring.noteName(copied, {isMade: true});
+	ring.copiedUpTo(ring.head);
+	t.false(ring.isAwaited(copied));
+	for (let i = 0; i < ENTRIES; i++) ring.noteFile(1n, null);
+	for (const name of [written, removed]) ring.noteName(name, {isMade: true});
+	ring.noteFile(7n, written);
+	ring.noteName(removed);
+	t.deepEqual(
+		names.filter(name => ring.isAwaited(name)),
+		[written],
+	);
+});

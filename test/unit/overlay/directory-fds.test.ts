@@ -1,0 +1,48 @@
+/** Descriptors of directories: found, shared, bounded, never closed while pinned. */
+import test from 'ava';
+import {
+	createDirectoryCells,
+	DIRECTORIES_MAX,
+	DirectoryCache,
+} from '../../../src/overlay/tables/directory-fds.ts';
+
+/** A cache, and the descriptors that it has closed. */
+const build = () => {
+	const closed: number[] = [];
+	return {cache: new DirectoryCache(createDirectoryCells(), fd => void closed.push(fd)), closed};
+};
+const key = (nodeid: number, generation = 1, reuse = 0) => ({nodeid, reuse, generation});
+
+test('finds what was added, for the same node, use and generation only', t => {
+	const {cache, closed} = build();
+	const pinned = cache.add(key(70), 5);
+	t.deepEqual(closed, []);
+	t.deepEqual(cache.pin(key(70)), pinned);
+	t.is(cache.pin(key(70, 2)), undefined);
+	t.is(cache.pin(key(70, 1, 1)), undefined);
+	t.deepEqual(cache.add(key(70), 6), pinned);
+	t.deepEqual(closed, [6], 'another thread was first');
+});
+
+test('room is made by closing what nobody uses', t => {
+	const {cache, closed} = build();
+	const pins = [1, 2, 3, 4].map(i => cache.add(key(64 + i * 256), i));
+	t.deepEqual(cache.add(key(64), 9), {fd: 9, slot: -1});
+	t.deepEqual(closed, []);
+	cache.unpin(pins[1]!);
+	cache.add(key(64), 9);
+	t.deepEqual(closed, [2]);
+	t.is(cache.pin(key(64 + 512)), undefined);
+	t.deepEqual(cache.drop(64 + 256), []);
+	cache.unpin(pins[0]!);
+	t.deepEqual(cache.drop(64 + 256), [1]);
+});
+
+test('holds a bounded number and sweeps a generation', t => {
+	const {cache, closed} = build();
+	for (let i = 64; i < 5000; i++) cache.unpin(cache.add(key(i, i % 2), i));
+	t.is(5000 - 64 - closed.length, DIRECTORIES_MAX);
+	const swept = cache.sweep(({generation}) => generation === 0);
+	t.is(swept.length, DIRECTORIES_MAX / 2);
+	t.true(swept.every(fd => fd % 2 === 0));
+});

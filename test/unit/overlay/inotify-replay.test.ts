@@ -1,0 +1,87 @@
+/** What the process that repeats changes is answered, and what others find who are led to the same nodes. */
+import test from 'ava';
+import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
+import {type EchoKind, encodeEcho, NO_INO} from '../../../src/inotify/protocol.ts';
+import {S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {createToldCells, CachedAttributes} from '../../../src/overlay/caches/memory-opens.ts';
+import {
+	admitEcho,
+	createEchoCells,
+	isEchoingRename,
+	withEcho,
+} from '../../../src/overlay/stages/inotify-replay.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
+import {O} from '../../../src/posix/files.ts';
+import {cstring} from '../../../src/posix/libc.ts';
+import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
+
+const {EALREADY, ENOENT, ESTALE} = ERRNO;
+const caller = (pid: number): Caller => ({unique: 1n, uid: 0, gid: 0, pid, suppGroup: undefined});
+const [ECHO, WATCHER] = [caller(10), caller(20)];
+const INO = 7;
+
+const setUp = () => {
+	const inodes = new InodeTable({nodes: createInodeCells(256), names: createSlabBuffer(4096)});
+	const identity = {inoLow: INO, inoHigh: 0, birth: 0, type: S_IFREG};
+	const file = inodes.reference(identity, ROOT_NODE, Buffer.from('f'));
+	const told = new CachedAttributes(createToldCells());
+	/** The file is gone; no other operation may be asked for a node that the table does not have. */
+	const gone: Partial<FilesystemOps> = {lookup: () => -ENOENT, getattr: () => -ESTALE};
+	const cells = createEchoCells();
+	admitEcho(cells, ECHO.pid);
+	const ops = withEcho(gone as FilesystemOps, {
+		cells,
+		inodes,
+		inoOf: () => BigInt(INO),
+		freshness: {invalidateAfterLock: () => undefined},
+		told,
+	});
+	/** The process looks the file up after this word. */
+	const find = (kind: EchoKind, ino = NO_INO): Entry => {
+		const word = encodeEcho({kind, isDirectory: false, ino, from: 0});
+		if (ops.lookup(ECHO, ROOT_NODE, cstring(word)) !== -EALREADY) throw new Error('not heard');
+		return ops.lookup(ECHO, ROOT_NODE, cstring('f')) as Entry;
+	};
+	return {cells, file, find, inodes, ops, told};
+};
+
+test('a removed file keeps size and time stamps, so that who has it open can read on', t => {
+	const {file, find, inodes, told} = setUp();
+	const statx = Buffer.alloc(STATX_SIZE);
+	statx.writeBigUInt64LE(5000n, STATX.size);
+	statx.writeBigInt64LE(1234n, STATX.mtimeSec);
+	statx.writeUInt32LE(2, STATX.nlink);
+	told.put(file, inodes.reuseOf(file), statx, 0);
+	const found = find('vanish', INO.toString(16).padStart(16, '0'));
+	t.is(found.nodeid, file);
+	t.is(found.statx.readBigUInt64LE(STATX.size), 5000n);
+	t.is(found.statx.readBigInt64LE(STATX.mtimeSec), 1234n);
+	t.is(found.statx.readUInt32LE(STATX.nlink), 1, 'its end is told');
+	t.is(find('see').statx.readBigUInt64LE(STATX.size), 0n, 'a ghost is empty');
+});
+
+test('who opens the file of an event finds an empty one when it is gone', t => {
+	const {find, ops} = setUp();
+	const {nodeid} = find('see');
+	const opened = ops.open(WATCHER, nodeid, O.RDONLY, false);
+	if (typeof opened === 'number') return t.fail(`open: ${opened}`);
+	const {fh} = opened;
+	t.is(ops.read(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10)), 0);
+	t.is(ops.write(WATCHER, nodeid, fh, 0n, 0, Buffer.alloc(10), false), -ESTALE);
+	t.is(ops.getxattr(WATCHER, nodeid, cstring('user.a'), Buffer.alloc(0)), -ESTALE);
+	t.is(ops.flush(WATCHER, nodeid, fh, 0n), 0);
+	t.notThrows(() => ops.release(WATCHER, nodeid, fh, undefined));
+	return undefined;
+});
+
+test('only the lookup of a rename that is being repeated need not wait for the former dentry', t => {
+	const {cells, find} = setUp();
+	find('see');
+	t.false(isEchoingRename(cells, ECHO.pid));
+	find('place');
+	t.true(isEchoingRename(cells, ECHO.pid));
+	t.false(isEchoingRename(cells, WATCHER.pid));
+});

@@ -1,0 +1,113 @@
+/** What the next hekafsd finds in the memory of one that was killed. Here that is the memory of the test itself, through an anchor. */
+import {closeSync, existsSync, fstatSync, mkdtempSync, openSync, rmSync} from 'node:fs';
+import {tmpdir} from 'node:os';
+import path from 'node:path';
+import test from 'ava';
+import {createControlBuffer} from '../../../src/fuse/control.ts';
+import {placesOfSession} from '../../../src/fuse/recovered-session.ts';
+import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
+import {OPCODE} from '../../../src/fuse/wire/abi.ts';
+import {createGateBuffer} from '../../../src/membership/gate.ts';
+import {SLOT_BITS} from '../../../src/overlay/tables/handle-layout.ts';
+import {fillHandles, recordsOf} from '../../../src/overlay/handover/saved-state.ts';
+import {type Identity, S_IFDIR, S_IFREG} from '../../../src/overlay/tables/identity.ts';
+import {ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {overlayOfKilled, placesOfTables} from '../../../src/overlay/handover/recovered-state.ts';
+import {createSharedState, openTables} from '../../../src/overlay/shared-state.ts';
+import {admitEcho} from '../../../src/overlay/stages/inotify-replay.ts';
+import {dropAnchor, Remains, weighAnchor} from '../../../src/posix/state-holder.ts';
+import {close} from '../../../src/posix/files.ts';
+import {LOCK} from '../../../src/posix/locks.ts';
+import {STATX_SIZE} from '../../../src/posix/statx.ts';
+
+const identity = (ino: number, type = S_IFREG): Identity => ({inoLow: ino, inoHigh: 0, birth: 5, type});
+
+test.serial('files, names, locks and waiting requests are found, with descriptors of this process', t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-killed-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const [device, file] = ['device', 'file'].map(name => openSync(path.join(directory, name), 'w+')) as [
+		number,
+		number,
+	];
+	const state = createSharedState(createGateBuffer(), 64);
+	const tables = openTables(state);
+	tables.root.attach(3, Buffer.alloc(STATX_SIZE, 1), true);
+	tables.rules.publish(['*.json', 'a/**']);
+	admitEcho(state.echo, 4711);
+	const {inodes, handles, held} = tables;
+	const parent = inodes.reference(identity(10, S_IFDIR), ROOT_NODE, Buffer.from('d'));
+	const nodeid = inodes.reference(identity(11), parent, Buffer.from('file'));
+	// As if the process had been killed while it wrote the name.
+	const torn = inodes.reference(identity(12), parent, Buffer.from('a/b'));
+	const fh = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 2});
+	held.setFlock(fh, LOCK.EX);
+	const lost = handles.open({kind: 'file', nodeid, fd: 4000, generation: 3, flags: 0});
+	const parked = createQueueBuffers(4, 0, 64);
+	new RequestQueue(parked).push(Buffer.alloc(64, 7), 48, 33, 1, 0, 0);
+	const queue = createQueueBuffers(4, 0, 64);
+	const given = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 0});
+	const release = Buffer.alloc(64);
+	release.writeInt32LE(nodeid, 16);
+	release.writeInt32LE(given, 40);
+	new RequestQueue(queue).push(release, 64, OPCODE.RELEASE, 1, 0, 0);
+	const requestLimits = {defaultS: 0, maxS: 20};
+	const session = placesOfSession(
+		{fd: device, connection: 9, requestLimits},
+		createControlBuffer(2),
+		queue,
+		parked,
+	);
+	const places = JSON.parse(JSON.stringify({session, tables: placesOfTables(state)})) as Parameters<
+		typeof overlayOfKilled
+	>[1];
+
+	const anchor = dropAnchor();
+	t.true(anchor > 0);
+	let killed;
+	try {
+		using remains = new Remains(anchor);
+		killed = overlayOfKilled(remains, places);
+	} finally {
+		weighAnchor(anchor);
+	}
+	t.false(existsSync(`/proc/${anchor}`), 'no zombie stays');
+	if (typeof killed === 'string') return void t.fail(killed);
+	t.like(killed, {generation: 3, patterns: ['*.json', 'a/**'], overlay: {echo: 4711}});
+	const {overlay} = killed;
+	t.deepEqual(
+		overlay.nodes.map(({nodeid: node, name}) => [node, name]),
+		[
+			[parent, 'd'],
+			[nodeid, 'file'],
+			[torn, null],
+		],
+	);
+	const [open, without, toRelease] = overlay.handles;
+	t.is(toRelease!.fh, given, 'its RELEASE may have staged content to write');
+	t.like(open, {fh, nodeid, generation: 3, flock: LOCK.EX});
+	t.not(open!.fd, file);
+	t.is(fstatSync(open!.fd).ino, fstatSync(file).ino);
+	t.like(without, {fh: lost, fd: -1, generation: 0}, 'it is opened anew when it is used');
+	t.is(fstatSync(overlay.session.fd).ino, fstatSync(device).ino);
+	t.like(overlay.session, {
+		connection: 9,
+		requestLimits,
+		killed: {last: [], released: [{nodeid, fh: given}]},
+	});
+	t.deepEqual(overlay.session.waiting, [Buffer.alloc(48, 7).toString('base64')]);
+	for (const fd of [device, file]) closeSync(fd);
+	for (const fd of [open!.fd, toRelease!.fd, overlay.session.fd]) close(fd);
+});
+
+test('a handle keeps its number, whichever that is', t => {
+	const state = createSharedState(createGateBuffer(), 64);
+	const file = {kind: 'file', nodeid: 5, fd: -1, generation: 1, flags: 0} as const;
+	openTables(state).handles.open(file);
+	const [record] = recordsOf(state)!;
+	for (const sequence of [0, 1, 2]) {
+		const next = createSharedState(createGateBuffer(), 64);
+		const fh = (sequence << SLOT_BITS) | 1;
+		fillHandles(next, [{...record!, fh}]);
+		t.is(openTables(next).handles.pin(fh)?.fh, fh);
+	}
+});

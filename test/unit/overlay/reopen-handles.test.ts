@@ -1,0 +1,75 @@
+/** Open files go over to the next mount, under whatever name they have there; over a plain directory. */
+import fs from 'node:fs';
+import {tmpdir} from 'node:os';
+import {join} from 'node:path';
+import test, {type ExecutionContext} from 'ava';
+import {type BindingParts, Bindings} from '../../../src/overlay/reopen-handles.ts';
+import {createDirectoryCells, DirectoryCache} from '../../../src/overlay/tables/directory-fds.ts';
+import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
+import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
+import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
+import {newIdentity, readIdentity} from '../../../src/overlay/tables/identity.ts';
+import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-layout.ts';
+import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
+import {Nodes, statAt} from '../../../src/overlay/inode-resolver.ts';
+import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
+import {ERRNO} from '../../../src/posix/errno.ts';
+import {O, openat, write} from '../../../src/posix/files.ts';
+import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
+import {STATX_SIZE} from '../../../src/posix/statx.ts';
+
+/** A directory that two mounts show, one after the other, and `x.log`, which is open in the first one. */
+const setUp = (t: ExecutionContext) => {
+	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-bindings-'));
+	t.teardown(() => fs.rmSync(directory, {recursive: true}));
+	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
+	const [handles, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
+	const inodes = new InodeTable({nodes: createInodeCells(1024), names: createSlabBuffer(1 << 16)});
+	const directories = new DirectoryCache(createDirectoryCells());
+	for (const generation of [1, 2])
+		directories.add(
+			{nodeid: ROOT_NODE, reuse: 0, generation},
+			openat(AT_FDCWD, cstring(directory), O.PATH | O.DIRECTORY | O.CLOEXEC),
+		);
+	const doubts = {
+		isShared: false,
+		mustRevalidateAttributes: false,
+		mustRevalidateNames: false,
+		dentriesMayBeStale: false,
+		locks: 0,
+	};
+	const nodes = new Nodes(inodes, handles, directories, doubts);
+	// The cast: a handle without locks needs no other part.
+	const bindings = new Bindings({handles, held, nodes, root: {isFuse: false}} as unknown as BindingParts);
+	const path = join(directory, 'x.log');
+	fs.writeFileSync(path, '');
+	const root = openat(AT_FDCWD, cstring(directory), O.PATH | O.DIRECTORY | O.CLOEXEC);
+	const statx = Buffer.alloc(STATX_SIZE);
+	statAt(root, cstring('x.log'), statx);
+	const nodeid = inodes.reference(readIdentity(statx, newIdentity()), ROOT_NODE, Buffer.from('x.log'));
+	const fd = openat(root, cstring('x.log'), O.WRONLY | O.CLOEXEC);
+	const fh = handles.open({kind: 'file', nodeid, fd, generation: 1, flags: O.WRONLY});
+	const writeIn = (generation: number, text: string): number =>
+		bindings.withHandle(fh, generation, handle => write(handle.fd, Buffer.from(text)));
+	return {directory, path, writeIn, placeOf: () => inodes.placeOf(nodeid)?.name.toString()};
+};
+
+test('a file that another node has renamed stays open when the mount is replaced', t => {
+	const {directory, path, writeIn, placeOf} = setUp(t);
+	t.is(writeIn(1, 'a'), 1);
+	fs.renameSync(path, `${path}.1`);
+	fs.writeFileSync(path, 'new');
+	for (let i = 0; i < 3000; i++) fs.writeFileSync(join(directory, `a-name-of-some-length-${i}`), '');
+	t.is(writeIn(2, 'b'), 1);
+	t.is(fs.readFileSync(`${path}.1`, 'utf8'), 'b');
+	t.is(fs.readFileSync(path, 'utf8'), 'new');
+	t.is(placeOf(), 'x.log.1');
+});
+
+test('a file that another node has removed is not mistaken for the one that has its name now', t => {
+	const {path, writeIn} = setUp(t);
+	fs.writeFileSync(`${path}.new`, 'new');
+	fs.renameSync(`${path}.new`, path);
+	t.is(writeIn(2, 'b'), -ERRNO.ESTALE);
+	t.is(fs.readFileSync(path, 'utf8'), 'new');
+});

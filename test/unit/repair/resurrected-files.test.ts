@@ -1,0 +1,75 @@
+/** Names that GlusterFS has brought back are removed; what users have done with them since stays, whichever journal is read first. */
+import test from 'ava';
+import {type Node} from '../../../src/heal/controller-state.ts';
+import {encodeFrames, encodeRecord, journalOf, type JournalRecord} from '../../../src/journal/format.ts';
+import {ReturnedFiles} from '../../../src/repair/resurrected-files.ts';
+import {MemoryJournal, recordOf, stateOf} from '../../support/memory-journal.ts';
+import {setOf, uuidOf} from '../../support/sets.ts';
+
+const at = (timeMs: number, over: Partial<JournalRecord>): JournalRecord =>
+	recordOf(timeMs, {timeMs, after: stateOf(), ...over});
+const named = (operation: 'rename' | 'link', path: string, to: string) =>
+	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
+
+/**
+ * @param names all lead to one file
+ * @param journals of two nodes; the first is read first
+ * @param meanwhile what a node does while the journals are read
+ * @returns the names that are left when all heals are done
+ */
+const left = async (
+	names: readonly string[],
+	journals: readonly JournalRecord[][],
+	meanwhile: readonly JournalRecord[] = [],
+): Promise<string[]> => {
+	const news = [[], meanwhile];
+	const files = new MemoryJournal();
+	for (const name of names) files.states_.set(name, stateOf());
+	await files.mkdir('.hekafs/journal');
+	const returned: ReturnedFiles = new ReturnedFiles({
+		// The cast: of the node it needs the name and the log.
+		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as Node,
+		journal: {
+			files,
+			catchUp: async () => {
+				returned.learn(news.shift() ?? []);
+				return Promise.resolve();
+			},
+			writing: async write => write(files),
+		},
+	});
+	for (const [i, records] of journals.entries()) {
+		const directory = journalOf(uuidOf(i + 1));
+		await files.mkdir(directory);
+		await files.append(`${directory}/0000000000000001-0000.journal`, encodeFrames(records.map(encodeRecord)));
+		returned.learn(records);
+	}
+	const count = await returned.remove(setOf(1, [1]));
+	const rest = [...files.states_.keys()];
+	return count === names.length - rest.length ? rest : ['a wrong count'];
+};
+
+test('a former name is removed, unless a user has given it to the file again', async t => {
+	const renamed = [at(2, named('rename', 'a', 'b'))];
+	t.deepEqual(await left(['a', 'b'], [[at(1, named('link', 'x', 'a'))], renamed]), ['b']);
+	t.deepEqual(await left(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
+	t.deepEqual(await left(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
+});
+
+test('a name that a file has again with its directory stays: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {
+	const journal = [
+		at(2, named('rename', 'site/a', 'site.new/a')),
+		at(3, {...named('rename', 'site.new', 'site'), after: stateOf({mode: 0o40755, ino: '00000000000000dd'})}),
+		at(4, named('link', 'site/a', 'site.new/a')),
+	];
+	t.deepEqual(await left(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
+});
+
+test('a removed file is removed again, unless a user has changed it since', async t => {
+	const path = Buffer.from('a');
+	const removed = [at(2, {operation: 'unlink', path})];
+	t.deepEqual(await left(['a'], [[at(1, {path})], removed]), []);
+	t.deepEqual(await left(['a'], [[at(7, {path})], removed]), ['a']);
+	t.deepEqual(await left(['a'], [removed, [at(7, {path})]]), ['a']);
+	t.deepEqual(await left(['a'], [removed], [at(7, {path})]), ['a']);
+});

@@ -1,0 +1,86 @@
+/** Whether a file is gone by the journals of all nodes, whichever is read first. */
+import test from 'ava';
+import {type SegmentItem, type JournalRecord, SEGMENTS_MAX} from '../../../src/journal/format.ts';
+import {askedName, LastWords} from '../../../src/repair/tombstones.ts';
+import {type NodeUuid} from '../../../src/membership/ids.ts';
+import {recordOf, stateOf} from '../../support/memory-journal.ts';
+import {uuidOf} from '../../support/sets.ts';
+
+const [A, B] = [uuidOf(1), uuidOf(2)];
+const NAME = askedName(Buffer.from('a'));
+const {ino} = stateOf();
+
+const entryOf = (timeMs: number, over: Partial<JournalRecord>): SegmentItem => ({
+	kind: 'record',
+	record: recordOf(timeMs, {timeMs, path: Buffer.from('a'), ...over}),
+});
+const moved = (timeMs: number, from: string, to: string): SegmentItem =>
+	entryOf(timeMs, {operation: 'rename', path: Buffer.from(from), to: Buffer.from(to)});
+const linked = (timeMs: number): SegmentItem =>
+	entryOf(timeMs, {operation: 'link', path: Buffer.from('b'), to: Buffer.from('a')});
+const knew = (node: NodeUuid, counter: number): SegmentItem => ({
+	kind: 'seen',
+	seen: new Map([[node, counter]]),
+});
+
+/** By both orders of reading, which must agree. */
+const isGone = (
+	asked: string,
+	journals: ReadonlyArray<readonly [NodeUuid, readonly SegmentItem[]]>,
+	{timeMs = 2, followedSinceMs = 0} = {},
+): boolean | 'differs' => {
+	const [one, other] = [journals, journals.toReversed()].map(order => {
+		const words = new LastWords([asked], followedSinceMs);
+		for (const [node, entries] of order) words.read(node, entries);
+		return words.isGone(asked, timeMs);
+	});
+	return one === other ? one! : 'differs';
+};
+
+test('a name that a file has left is gone until it is given again, on whatever node', t => {
+	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]]]));
+	t.false(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [linked(7)]]])); // prettier-ignore
+	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [linked(1)]]])); // prettier-ignore
+	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b'), moved(8, 'a', 'b')]], [B, [linked(7)]]])); // prettier-ignore
+	t.false(isGone(NAME, [[A, [moved(2, 'a', 'b'), moved(3, 'b', 'a')]]]));
+	const failed = entryOf(7, {operation: 'create', errno: 17});
+	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [failed]]])); // prettier-ignore
+});
+
+test('a name is given again with the directory that it is in', t => {
+	const name = askedName(Buffer.from('site/a'));
+	const left = moved(2, 'site/a', 'site.new/a');
+	const directory = {after: stateOf({mode: 0o40755})};
+	const swapped = (timeMs: number, over: Partial<JournalRecord> = directory) =>
+		entryOf(timeMs, {operation: 'rename', path: Buffer.from('site.new'), to: Buffer.from('site'), ...over});
+	t.true(isGone(name, [[A, [left]]]));
+	t.false(isGone(name, [[A, [left]], [B, [swapped(7)]]])); // prettier-ignore
+	t.false(isGone(name, [[A, [left]], [B, [swapped(7, {after: null})]]]), 'nobody knows what it was'); // prettier-ignore
+	t.false(isGone(name, [[A, [left]], [B, [swapped(7, {operation: 'exchange'})]]])); // prettier-ignore
+	t.true(isGone(name, [[A, [left]], [B, [swapped(1)]]])); // prettier-ignore
+	t.true(isGone(name, [[A, [left]], [B, [swapped(7, {to: Buffer.from('sit')})]]])); // prettier-ignore
+});
+
+test('a removed file is gone unless it was changed since', t => {
+	const removed = entryOf(2, {operation: 'unlink', after: stateOf()});
+	const written = (timeMs: number) => entryOf(timeMs, {after: stateOf()});
+	t.true(isGone(ino, [[A, [removed]], [B, [written(1)]]])); // prettier-ignore
+	t.false(isGone(ino, [[A, [removed]], [B, [written(7)]]])); // prettier-ignore
+});
+
+test('clocks that differ: what a node knew when it made its change came before', t => {
+	t.false(isGone(NAME, [[A, [moved(9, 'a', 'b')]], [B, [knew(A, 9), linked(7)]]])); // prettier-ignore
+	t.true(isGone(NAME, [[A, [knew(B, 7), moved(2, 'a', 'b')]], [B, [linked(7)]]])); // prettier-ignore
+	t.false(isGone(NAME, [[A, [knew(B, 7), moved(2, 'a', 'b')]], [B, [linked(7), linked(8)]]])); // prettier-ignore
+});
+
+test('records that are no more: a removal that the caller has heard of counts, an older one is in doubt', t => {
+	t.true(isGone(NAME, [[A, []], [B, [linked(1)]]])); // prettier-ignore
+	t.false(isGone(NAME, [[A, []], [B, [linked(7)]]])); // prettier-ignore
+	const header: SegmentItem = {kind: 'header', header: {node: B, run: 1, first: 1, cleanly: true}};
+	const cut = [...Array.from({length: SEGMENTS_MAX}, () => header), entryOf(5, {path: null})];
+	const journals = [[A, [moved(2, 'a', 'b')]], [B, cut]] as const; // prettier-ignore
+	t.true(isGone(NAME, journals, {followedSinceMs: 1}));
+	t.false(isGone(NAME, journals, {followedSinceMs: 3}));
+	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, cut.slice(1)]], {followedSinceMs: 3})); // prettier-ignore
+});

@@ -1,0 +1,95 @@
+/** Programs that another process starts: the same results and errors, and nobody waits for one that is gone. */
+import test from 'ava';
+import {execa} from 'execa';
+import {Launcher} from '../../../src/subprocess/launcher.ts';
+
+const T = {timeoutMs: 10_000};
+
+// The launcher keeps nobody from ending: something else has to, as in hekafsd, while a test waits for one of its programs.
+const running = setInterval(() => undefined, 60_000);
+test.after.always(() => clearInterval(running));
+
+test('output, exit code, input, and errors with their remedies come back', async t => {
+	using launcher = new Launcher();
+	const {run} = launcher;
+	t.deepEqual(await run('sh', ['-c', 'cat; echo no >&2; exit 3'], {...T, input: 'yes'}), {
+		exitCode: 3,
+		stdout: 'yes',
+		stderr: 'no\n',
+	});
+	const missing = await t.throwsAsync(run('glfsheal-missing', [], T), {code: 'HEKAFS_PROGRAM_MISSING'});
+	t.regex((missing as {remedy?: string}).remedy ?? '', /^Install glfsheal-missing/);
+	await t.throwsAsync(run('sleep', ['30'], {timeoutMs: 100}), {code: 'HEKAFS_TIMEOUT'});
+	const parent = await run('sh', ['-c', 'echo $PPID'], T);
+	t.is(launcher.pid, Number(parent.stdout));
+});
+
+test('a call that is called off ends its program', async t => {
+	using launcher = new Launcher();
+	const controller = new AbortController();
+	const asked = launcher.run('sleep', ['31.7'], {...T, signal: controller.signal});
+	controller.abort(new Error('no more'));
+	await t.throwsAsync(asked, {message: 'no more'});
+	// The launcher's children, as the kernel lists them; cat is one.
+	const children = async (): Promise<string> =>
+		(await launcher.run('cat', [`/proc/${launcher.pid}/task/${launcher.pid}/children`], T)).stdout;
+	const only = /^\d+ $/;
+	for (let i = 0; i < 100 && !only.test(await children()); i++);
+	t.regex(await children(), only);
+});
+
+test('when it is killed, who waits hears of it, and the next call has a new one', async t => {
+	using launcher = new Launcher();
+	const pid = launcher.pid!;
+	const asked = launcher.run('sleep', ['5'], T);
+	process.kill(pid, 'SIGKILL');
+	await t.throwsAsync(asked, {code: 'HEKAFS_PROGRAM_FAILED'});
+	t.is((await launcher.run('echo', ['again'], T)).stdout, 'again\n');
+	t.not(launcher.pid, pid);
+});
+
+const ECHO = `process.on('message', text => { console.log('heard'); process.send('no ' + text); if (text === 'end') process.exit(4); })`;
+
+test('programs of admins talk through it, and say how they ended', async t => {
+	using launcher = new Launcher();
+	const heard: unknown[] = [];
+	const options = {env: {WORD: 'hello'}, input: Buffer.from('some content')};
+	const reader = launcher.confine(['sh', '-c', 'cat; echo " $WORD"; exit 2'], options);
+	t.deepEqual(await reader.ended, {
+		code: 2,
+		how: 'it ended with exit code 2',
+		output: 'some content hello\n',
+	});
+	const talker = launcher.confine([process.execPath, '-e', ECHO], {
+		env: {},
+		onMessage: text => heard.push(text),
+	});
+	talker.send('end');
+	t.like(await talker.ended, {code: 4, output: 'heard\n'});
+	t.deepEqual(heard, ['no end']);
+	const sleeper = launcher.confine(['sh', '-c', 'sleep 100 & sleep 100'], {env: {}});
+	sleeper.kill();
+	t.like(await sleeper.ended, {code: null, how: 'it was ended by SIGKILL'});
+	const orphan = launcher.confine(['sleep', '100'], {env: {}});
+	process.kill(launcher.pid!, 'SIGKILL');
+	t.like(await orphan.ended, {code: null, how: 'the process that starts programs was ended'});
+	const tooLong = launcher.confine(['true', 'x'.repeat(3 << 20)], {env: {}});
+	t.regex((await tooLong.ended).how, /can't be started|E2BIG/);
+});
+
+const REPLACED = `
+const {Launcher} = await import(process.argv[1]);
+process.umask(0o027);
+const launcher = new Launcher();
+process.umask(0);
+process.kill(launcher.pid, 'SIGKILL');
+await launcher.run('true', [], {timeoutMs: 10_000}).catch(() => undefined);
+console.log((await launcher.run('sh', ['-c', 'umask'], {timeoutMs: 10_000})).stdout);
+launcher[Symbol.dispose]();
+`;
+
+test('programs have the umask that hekafsd had at its start, also from the second process on', async t => {
+	const module = new URL('../../../src/subprocess/launcher.js', import.meta.url).href;
+	const {stdout} = await execa(process.execPath, ['--input-type=module', '-e', REPLACED, module]);
+	t.is(stdout.trim(), '0027');
+});

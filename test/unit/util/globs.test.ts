@@ -1,0 +1,50 @@
+/** Patterns: which paths they stand for, and what is none. */
+import test from 'ava';
+import {checkPatterns, matcherOf} from '../../../src/util/globs.ts';
+
+const CASES: readonly (readonly [pattern: string, matching: readonly string[], others: readonly string[]])[] =
+	[
+		['a.json', ['a.json'], ['b/a.json', 'axjson', 'a.json2', '']],
+		['*.json', ['a.json', '.json', 'ä.json', 'a\n.json'], ['d/a.json', 'a.jso']],
+		[
+			'tenants/*/uid_range',
+			['tenants/x/uid_range'],
+			['tenants/x/y/uid_range', 'tenants/uid_range', 'a/tenants/x/uid_range'],
+		],
+		['**/*.ini', ['a.ini', 'd/a.ini', 'd/e/f/a.ini'], ['a.inis', 'd.ini/a']],
+		['d/**', ['d/a', 'd/e/f'], ['d', 'e/d/a']],
+		['d/**/x', ['d/x', 'd/e/x', 'd/e/f/x'], ['dx', 'd/ex']],
+		['?.conf', ['a.conf', '😀.conf'], ['ab.conf', '/.conf', '.conf']],
+		['a+b(c)[d]{e}^$|.\\', ['a+b(c)[d]{e}^$|.\\'], ['aab']],
+	];
+for (const [pattern, matching, others] of CASES)
+	test(`the pattern ${pattern}`, t => {
+		const matches = matcherOf([pattern]);
+		for (const path of matching) t.true(matches(path), path);
+		for (const path of others) t.false(matches(path), path);
+	});
+
+test('several patterns: one is enough; without any nothing matches', t => {
+	const matches = matcherOf(['a', 'b/*']);
+	t.true(matches('a') && matches('b/c'));
+	t.false(matches('b') || matches('ab/c'));
+	t.false(matcherOf([])(''));
+});
+
+test('what is no pattern is told', t => {
+	t.deepEqual(checkPatterns(['a', '**/b']), ['a', '**/b']);
+	for (const [patterns, problem] of [
+		[undefined, /names no paths/],
+		['a', /names no paths/],
+		[[], /names no paths/],
+		[[7], /7 is no text/],
+		[[''], /is no text/],
+		[['/etc/x'], /begins with a slash/],
+		[['a/../b'], /a part \. or \.\./],
+		[['a//b'], /empty part/],
+		[['a\nb'], /newline/],
+		[['a'.repeat(2000)], /characters/],
+		[new Array(65).fill('a'), /more than 64/],
+	] as const)
+		t.regex((checkPatterns(patterns) as {readonly problem: string}).problem, problem);
+});

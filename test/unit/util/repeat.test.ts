@@ -1,0 +1,138 @@
+/** The pace of background work. */
+import test from 'ava';
+import {setTimeout as delay} from 'node:timers/promises';
+import {afterAbout, endOfWait, repeat, restAfter} from '../../../src/util/repeat.ts';
+
+const PACE = {everyMs: 100, share: 10, restMaxMs: 1000};
+
+test('short turns come at their interval, longer ones take a tenth of the time, no rest is longer than its limit', t => {
+	t.is(restAfter(PACE, 0), 100);
+	t.is(restAfter(PACE, 11), 100);
+	t.is(restAfter(PACE, 50), 450);
+	t.is(restAfter(PACE, 5000), 1000);
+});
+
+test('one turn after the other, until the end', async t => {
+	let turns = 0;
+	let running = 0;
+	let done = (): void => undefined;
+	const third = new Promise<void>(resolve => (done = resolve));
+	const end = repeat({everyMs: 1, share: 2, restMaxMs: 2}, async () => {
+		t.is(++running, 1, 'two turns at once');
+		await delay(5);
+		running--;
+		if (++turns < 3) return;
+		end();
+		done();
+	});
+	await third;
+	await delay(50);
+	t.is(turns, 3);
+});
+
+test('turns that are due at about the same time come together', async t => {
+	const times = await Promise.all(
+		[300, 340, 260].map(
+			async ms =>
+				new Promise<number>(resolve => {
+					afterAbout(ms, () => resolve(performance.now()));
+				}),
+		),
+	);
+	// By themselves they would be 40 ms apart: of three, two at least are in the same beat.
+	const apart = times.toSorted((a, b) => a - b).filter((ms, i, all) => i > 0 && ms - all[i - 1]! > 20);
+	t.true(apart.length <= 1, times.join(' '));
+});
+
+test('waits of a second or more end together, also when they are half a second apart', async t => {
+	const times = await Promise.all(
+		[1000, 1250, 1500, 1750].map(
+			async ms =>
+				new Promise<number>(resolve => {
+					afterAbout(ms, () => resolve(performance.now()));
+				}),
+		),
+	);
+	const apart = times.filter((ms, i) => i > 0 && ms - times[i - 1]! > 200);
+	t.true(apart.length <= 1, times.join(' '));
+});
+
+test('a wait that was called off does nothing, and the others go on', async t => {
+	const done: string[] = [];
+	const callOff = afterAbout(250, () => done.push('first'));
+	const other = new Promise<void>(resolve => {
+		afterAbout(250, () => {
+			done.push('second');
+			resolve();
+		});
+	});
+	callOff();
+	await other;
+	t.deepEqual(done, ['second']);
+});
+
+test('a turn waits until something is due, and its pace may change', async t => {
+	const paces: number[] = [];
+	let turns = 0;
+	let wake = (): void => undefined;
+	const end = repeat(
+		() => {
+			paces.push(turns);
+			return {everyMs: 1, share: 1, restMaxMs: 1};
+		},
+		() => {
+			turns++;
+		},
+		async () =>
+			new Promise(resolve => {
+				wake = resolve;
+			}),
+	);
+	await delay(50);
+	t.is(turns, 0);
+	wake();
+	await delay(50);
+	t.is(turns, 1);
+	end();
+	wake();
+	await delay(50);
+	t.is(turns, 1);
+	t.deepEqual(paces, [0]);
+});
+
+test('the rest after a long turn is over by the time that something is due again', async t => {
+	const LONG_MS = 100;
+	const turnsMs: number[] = [];
+	let wake = (): void => undefined;
+	const end = repeat(
+		{everyMs: 1, share: 11, restMaxMs: 1000},
+		async () => {
+			turnsMs.push(performance.now());
+			await delay(LONG_MS);
+		},
+		async () =>
+			new Promise(resolve => {
+				wake = resolve;
+			}),
+	);
+	wake();
+	await delay(LONG_MS + 1100);
+	const dueMs = performance.now();
+	wake();
+	await delay(500);
+	end();
+	t.is(turnsMs.length, 2);
+	t.true(turnsMs[1]! - dueMs < 500, `${turnsMs[1]! - dueMs} ms`);
+});
+
+test('the jobs of an idle node meet in one second, and keep their pace from then on', t => {
+	t.deepEqual(
+		[3020, 4020, 5020].map(nowMs => endOfWait(nowMs, 3000)),
+		[6000, 6000, 6000],
+	);
+	t.deepEqual(
+		[5999, 6020].map(nowMs => endOfWait(nowMs, 3000)),
+		[9000, 9000],
+	);
+	t.is(endOfWait(4020, 1000), 5000);
+});

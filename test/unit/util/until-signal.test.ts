@@ -1,0 +1,33 @@
+import {spawn} from 'node:child_process';
+import {once} from 'node:events';
+import test from 'ava';
+
+const module = (path: string): string => new URL(`../../../src/${path}.js`, import.meta.url).href;
+
+/** Runs a program, as hekafsd does to count heals, and waits for the signal meanwhile. */
+const PROGRAM = `
+import {run} from '${module('subprocess/command')}';
+import {untilSignal} from '${module('util/until-signal')}';
+const signalled = untilSignal();
+run('sleep', ['30'], {timeoutMs: 30_000}).catch(() => undefined);
+setTimeout(() => console.log('ready'), 500);
+const signal = await signalled;
+await new Promise(resolve => setTimeout(resolve, 200));
+console.log('stopped in order after ' + signal);
+process.exit();
+`;
+
+for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+	test(`${signal} while a program runs lets the stop come to its end`, async t => {
+		const child = spawn(process.execPath, ['--input-type=module', '-e', PROGRAM], {
+			stdio: ['ignore', 'pipe', 'inherit'],
+		});
+		let said = '';
+		child.stdout.on('data', (data: Buffer) => {
+			said += data.toString();
+			if (said === 'ready\n') child.kill(signal);
+		});
+		t.deepEqual(await once(child, 'close'), [0, null]);
+		t.is(said, `ready\nstopped in order after ${signal}\n`);
+	});
+}
