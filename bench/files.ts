@@ -151,7 +151,7 @@ interface Filled {
 }
 
 /** With the smallest limit a node makes no copy, which would read the files, too. */
-const NO_COPY = {HEKAFS_COPY_LIMIT: '1'};
+const NO_COPY = {HEKAFS_MIRROR_LIMIT: '1'};
 
 /** Makes the files past the overlay, which is quicker. */
 const fillPrivately = async ({cluster, files}: Filled): Promise<void> => {
@@ -265,7 +265,7 @@ const memoryTable = async (all: readonly Filled[]): Promise<string> => {
 	for (const {cluster, env} of all) {
 		await stop(cluster, cluster.host(2));
 		// Only the second node, which starts again, makes a copy.
-		delete env['HEKAFS_COPY_LIMIT'];
+		delete env['HEKAFS_MIRROR_LIMIT'];
 	}
 	await Promise.all(all.map(async ({cluster}) => cluster.start(cluster.host(2))));
 	const processes = all.map(({cluster}) => processesOf(cluster.host(2)));

@@ -19,9 +19,9 @@ tests:
       # A server that was away, healed within ten minutes.
       - {series: 'hekafs_heals_pending{instance="h1:8080"}', values: '0x10 5x20 0x30'}
       - {series: 'hekafs_split_brain{instance="h1:8080"}', values: '-1x10 0x50'}
-      - {series: 'hekafs_copy_serving{instance="h1:8080"}', values: '0x60'}
-      - {series: 'hekafs_copy_age_seconds{instance="h1:8080"}', values: '4000x60'}
-      - {series: 'hekafs_reason{instance="h1:8080", code="copy-not-kept"}', values: '0x60'}
+      - {series: 'hekafs_mirror_serving{instance="h1:8080"}', values: '0x60'}
+      - {series: 'hekafs_mirror_age_seconds{instance="h1:8080"}', values: '4000x60'}
+      - {series: 'hekafs_reason{instance="h1:8080", code="mirror-incomplete"}', values: '0x60'}
       - {series: 'hekafs_deadline_answers_total{instance="h1:8080"}', values: '7x60'}
       # A server joins: writes wait for a moment, and some are refused.
       - {series: 'hekafs_refusals_total{instance="h1:8080", reason="changing"}', values: '0+1x60'}
@@ -53,7 +53,7 @@ tests:
       - {series: 'hekafs_servers{instance="h1:8080"}', values: '3x60'}
       - {series: 'hekafs_servers_up{instance="h1:8080"}', values: '2x60'}
       - {series: 'hekafs_brick_running{instance="h1:8080"}', values: '0x60'}
-      - {series: 'hekafs_reason{instance="h1:8080", code="copy-not-kept"}', values: '1x60'}
+      - {series: 'hekafs_reason{instance="h1:8080", code="mirror-incomplete"}', values: '1x60'}
       - {
           series: 'hekafs_operation_duration_seconds_bucket{instance="h1:8080", kind="write", le="1"}',
           values: '0+9x60',
@@ -97,8 +97,8 @@ tests:
     input_series:
       - {series: 'hekafs_heals_pending{instance="h1:8080"}', values: '3x60'}
       - {series: 'hekafs_split_brain{instance="h1:8080"}', values: '2x60'}
-      - {series: 'hekafs_copy_serving{instance="h1:8080"}', values: '1x60'}
-      - {series: 'hekafs_copy_age_seconds{instance="h1:8080"}', values: '0+30x60'}
+      - {series: 'hekafs_mirror_serving{instance="h1:8080"}', values: '1x60'}
+      - {series: 'hekafs_mirror_age_seconds{instance="h1:8080"}', values: '0+30x60'}
       - {series: 'hekafs_deadline_answers_total{instance="h1:8080"}', values: '0x50 1x10'}
       - {series: 'hekafs_refusals_total{instance="h1:8080", reason="no-quorum"}', values: '0x50 4x10'}
       - {series: 'hekafs_journal_dropped_total{instance="h1:8080"}', values: '0x50 1x10'}

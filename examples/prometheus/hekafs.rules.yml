@@ -65,13 +65,13 @@ groups:
           summary: '{{ $labels.instance }}: {{ $value }} files have versions that nobody can choose between'
           description: 'docs/OPERATING.md, "Split brain"'
       - alert: HekafsReadingCopy
-        expr: hekafs_copy_age_seconds > 300 and hekafs_copy_serving == 1
+        expr: hekafs_mirror_age_seconds > 300 and hekafs_mirror_serving == 1
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} reads from its own copy, which is {{ $value | humanizeDuration }} old'
           description: 'On it: hfs_config status'
       - alert: HekafsCopyNotKept
-        expr: hekafs_reason{code="copy-not-kept"} == 1
+        expr: hekafs_reason{code="mirror-incomplete"} == 1
         for: 10m
         labels: {severity: warning}
         annotations:

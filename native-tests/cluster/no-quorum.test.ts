@@ -149,7 +149,7 @@ nativeTest(
 			).trim(),
 			`x\nx\nv2\n${ino}`,
 		);
-		t.regex((await h1.exec(['cat', `${SENTINELS}/reason`])).stdout, /^reading-copy\t/m);
+		t.regex((await h1.exec(['cat', `${SENTINELS}/reason`])).stdout, /^reading-mirror\t/m);
 		await endMount(t, h1, copyOf);
 		await h1.shell('touch /run/lost; until test -s /run/held; do sleep 0.1; done');
 		t.is(await h1.readFile('/run/rotated'), 'line\n', 'an open file that another node has renamed');

@@ -73,7 +73,7 @@ nativeTest(
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
 		FAULTS.forEach(([, does], i) => folder.validator(`v${i}.mjs`, ['*.txt'], when(`fault${i}.`, does)));
-		const running = await daemon.start({...folder.flags, '--validator-limit': '5'});
+		const running = await daemon.start({...folder.flags, '--validator-timeout': '5'});
 		await write(daemon, 'x.txt', 'good');
 		for (const [i, [what, , says]] of FAULTS.entries()) {
 			const result = await write(daemon, 'x.txt', `fault${i}.`);
@@ -108,7 +108,7 @@ nativeTest(
 			'#!/bin/sh\n# hekafs-paths: *.txt sub/**\ncontent=$(cat)\ncase $content in good) exit 0 ;; loop) sleep 1000 & while :; do :; done ;; esac\necho "$HEKAFS_PATH: not good: $content" >&2; exit 1\n',
 			0o755,
 		);
-		const running = await daemon.start({...folder.flags, '--validator-limit': '5'});
+		const running = await daemon.start({...folder.flags, '--validator-timeout': '5'});
 		t.is((await write(daemon, 'x.txt', 'good')).exitCode, 0);
 		t.is((await write(daemon, 'x.txt', 'bad')).exitCode, 1);
 		t.regex(
@@ -134,7 +134,7 @@ nativeTest(
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
 		folder.validator('loop.mjs', ['loop/*'], 'for (;;);');
-		await daemon.start({...folder.flags, '--validator-limit': '1', '--deadline': '60'});
+		await daemon.start({...folder.flags, '--validator-timeout': '1', '--deadline': '60'});
 		await daemon.shell('mkdir "$1"/loop; echo other > "$1"/other');
 		const LOOKS = {
 			sentinel: 'stat "$1"/.hekafs/writable',

@@ -529,7 +529,7 @@ export const compose = async (
 	if (config.backend.kind === 'gluster') {
 		const options = {
 			directory: copyDirectory(config),
-			limitBytes: config.copyLimitBytes,
+			limitBytes: config.mirrorLimitBytes,
 			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,
 		};

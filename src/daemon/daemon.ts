@@ -172,7 +172,7 @@ const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hook
  * @throws HekafsError HEKAFS_USAGE, a line for each that can not
  */
 const checkPlugins = async (config: DaemonConfig): Promise<string> => {
-	const {plugins: directory, validatorLimitMs: limitMs, validatorUser: user} = config;
+	const {plugins: directory, validatorTimeoutMs: limitMs, validatorUser: user} = config;
 	const validators = new Validators({directory, limitMs, onFailure: 'refuse', user, log: silent});
 	await validators.renew();
 	const {all} = validators;

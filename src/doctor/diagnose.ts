@@ -17,12 +17,12 @@ import {type Observations} from './observations.ts';
 /** A node that can't be reached, for whatever reason; its brick counts as down for the same reason. */
 const NODE_LOST: readonly FindingCode[] = [
 	'address-wrong',
-	'hekafsd-silent',
+	'hekafsd-unresponsive',
 	'peer-untrusted',
 	'port-in-use',
 	'node-isolated',
 	'node-replaced',
-	'node-silent',
+	'node-unresponsive',
 	'peer-down',
 	'port-blocked',
 	'route-blocked',
@@ -34,7 +34,7 @@ const NODE_LOST: readonly FindingCode[] = [
 const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'node-isolated': ['route-blocked'],
 	// A network fault of this node is no reason to give another one up.
-	'node-silent': ['node-isolated'],
+	'node-unresponsive': ['node-isolated'],
 	// The others report this of this node; servers that are down elsewhere show at their ports.
 	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member'],
 	'no-quorum': [...NODE_LOST, 'not-a-member'],
@@ -50,9 +50,9 @@ const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 		'glusterfs-shadowed',
 		'program-missing',
 	],
-	'mount-silent': [...NODE_LOST, 'no-quorum'],
-	'markers-unreadable': [...NODE_LOST, 'no-quorum', 'mount-failed', 'mount-silent', 'not-a-member'],
-	'copy-not-kept': ['disk-full', 'inodes-full'],
+	'mount-unresponsive': [...NODE_LOST, 'no-quorum'],
+	'markers-unreadable': [...NODE_LOST, 'no-quorum', 'mount-failed', 'mount-unresponsive', 'not-a-member'],
+	'mirror-incomplete': ['disk-full', 'inodes-full'],
 	'brick-down': ['disk-full', 'inodes-full', 'glusterfs-shadowed', 'program-missing'],
 	'glusterfs-differs': ['glusterfs-shadowed', 'glusterfs-untested'],
 	'no-members': ['glusterd-down', 'not-joined', 'not-a-member'],
@@ -61,7 +61,7 @@ const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 		'address-wrong',
 		'not-a-member',
 		'glusterd-down',
-		'node-silent',
+		'node-unresponsive',
 		'peer-down',
 		'port-blocked',
 		'name-unresolved',

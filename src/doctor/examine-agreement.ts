@@ -61,9 +61,9 @@ const uuidIn = (text: string): string => SERVER.exec(text)?.[2] ?? '';
 const OF_THE_NODE: ReadonlySet<ListedReason> = new Set([
 	'no-members',
 	'mount-failed',
-	'mount-silent',
+	'mount-unresponsive',
 	'brick-down',
-	'copy-not-kept',
+	'mirror-incomplete',
 	'epoch-differs',
 	'filesystem-differs',
 ]);
@@ -144,7 +144,7 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 		case 'heals-pending':
 			return remedy(hfs(at, 'heal'), 'Makes sure that it is under way; then wait.');
 		case 'mount-failed':
-		case 'mount-silent':
+		case 'mount-unresponsive':
 		case 'epoch-differs':
 			return remedy(hfs(at, 'remount'), 'Mounts what is recorded anew, beside the mount in use.');
 		case 'markers-unreadable':
@@ -169,7 +169,7 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 				: remedy('hfs_config doctor', 'Shows the command that stops the process.');
 		case 'not-joined':
 		case 'peer-untrusted':
-		case 'copy-not-kept':
+		case 'mirror-incomplete':
 		case 'filesystem-differs':
 			return remedy(null, reason.remedy);
 	}

@@ -254,7 +254,7 @@ const hekafsd = ({hekafsd: seen, self}: Observations): Examined =>
 					kill,
 					'Ends it and starts it again, unless the next one has started by itself.',
 				);
-				return found(finding('hekafsd-silent', self.hostname, service.problem, remedy));
+				return found(finding('hekafsd-unresponsive', self.hostname, service.problem, remedy));
 			}
 		}
 	});

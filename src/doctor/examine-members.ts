@@ -135,7 +135,7 @@ const notHekafsd = (member: MemberSeen): Finding => {
 	return has === 'no-tls'
 		? finding('port-in-use', portSubject(uuid, http.port), `${where} is in use by another program`, remedy)
 		: finding(
-				'hekafsd-silent',
+				'hekafsd-unresponsive',
 				uuid,
 				`${where} accepts connections but does not answer: hekafsd hangs, or another process holds the port`,
 				remedy,
@@ -159,7 +159,7 @@ const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Ex
 	if (isSilent(member))
 		return found(
 			finding(
-				'node-silent',
+				'node-unresponsive',
 				uuid,
 				`${nodeName(member)} does not answer at all: no port gives a sign`,
 				here(

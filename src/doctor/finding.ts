@@ -87,7 +87,11 @@ export const CATALOGUE = {
 		'problem',
 		'nothing is mounted, and the brick of this node counts as down',
 	),
-	'hekafsd-silent': entry('hekafsd', 'problem', 'nobody keeps the mount and the brick of this node right'),
+	'hekafsd-unresponsive': entry(
+		'hekafsd',
+		'problem',
+		'nobody keeps the mount and the brick of this node right',
+	),
 	'name-unresolved': entry('names', 'problem', 'nodes reach each other by these names'),
 	'address-wrong': entry(
 		'names',
@@ -105,7 +109,7 @@ export const CATALOGUE = {
 		'problem',
 		'the new machine can neither use the filesystem nor serve it, and the old one counts as down',
 	),
-	'node-silent': entry('ports', 'problem', 'what runs there counts as lost'),
+	'node-unresponsive': entry('ports', 'problem', 'what runs there counts as lost'),
 	'peer-down': entry('ports', 'problem', 'its brick counts as down, and it hears of no change of the set'),
 	'port-blocked': entry(
 		'ports',
@@ -160,12 +164,12 @@ export const CATALOGUE = {
 	'epoch-differs': entry('agreement', 'problem', 'a node that has mounted an older set refuses writes'),
 	'no-quorum': entry('agreement', 'problem', 'writes are refused, reads come from copies'),
 	'mount-failed': entry('agreement', 'problem', 'this node can neither read nor write the filesystem'),
-	'mount-silent': entry('agreement', 'problem', 'operations on this node wait until their deadline'),
+	'mount-unresponsive': entry('agreement', 'problem', 'operations on this node wait until their deadline'),
 	'brick-down': entry('agreement', 'problem', 'one replica less, until it runs again'),
 	'server-down': entry('agreement', 'warning', 'one replica less, until it is back'),
 	'split-brain': entry('agreement', 'problem', 'these files can not be read'),
 	'heals-pending': entry('agreement', 'warning', 'until they are done some files have fewer good replicas'),
-	'copy-not-kept': entry('agreement', 'warning', 'without quorum this node would read an old copy'),
+	'mirror-incomplete': entry('agreement', 'warning', 'without quorum this node would read an old copy'),
 } as const satisfies Readonly<Record<string, FindingType> & Record<ListedReason, FindingType>>;
 
 export type FindingCode = keyof typeof CATALOGUE;
@@ -173,7 +177,13 @@ export const FINDING_CODES = Object.keys(CATALOGUE) as readonly FindingCode[];
 
 /** A reason that is no finding: it explains another one, passes by itself, or is found better by a check. */
 type Unlisted =
-	'starting' | 'changing' | 'stopping' | 'retired' | 'reading-copy' | 'peer-unreachable' | 'members-unknown';
+	| 'starting'
+	| 'changing'
+	| 'stopping'
+	| 'retired'
+	| 'reading-mirror'
+	| 'peer-unreachable'
+	| 'members-unknown';
 export type ListedReason = Exclude<ReasonCode, Unlisted>;
 
 export const isListed = (code: ReasonCode): code is ListedReason => code in CATALOGUE;

@@ -282,15 +282,15 @@ const OF_THE_CLUSTER: readonly Figure[] = [
 ];
 
 const OF_THE_COPY: readonly Figure[] = [
-	gauge('hekafs_copy_serving', "Whether reads come from this node's copy", m =>
+	gauge('hekafs_mirror_serving', "Whether reads come from this node's copy", m =>
 		one(Number(m.report.copy?.serving === true)),
 	),
-	gauge('hekafs_copy_age_seconds', 'Age of the copy; absent while there is none', m =>
+	gauge('hekafs_mirror_age_seconds', 'Age of the copy; absent while there is none', m =>
 		perhaps(m.report.copy?.ageSeconds),
 	),
-	gauge('hekafs_copy_files', 'Files in the copy', m => one(m.report.copy?.files ?? 0)),
-	gauge('hekafs_copy_bytes', 'Bytes of content in the copy', m => one(m.report.copy?.bytes ?? 0)),
-	gauge('hekafs_copy_unreadable', 'Files that the last look could not read', m =>
+	gauge('hekafs_mirror_files', 'Files in the copy', m => one(m.report.copy?.files ?? 0)),
+	gauge('hekafs_mirror_bytes', 'Bytes of content in the copy', m => one(m.report.copy?.bytes ?? 0)),
+	gauge('hekafs_mirror_unreadable', 'Files that the last look could not read', m =>
 		one(m.report.copy?.unreadable ?? 0),
 	),
 	gauge('hekafs_journal_counter', 'Number of the last change of a node that is known here', m =>

@@ -81,7 +81,7 @@ export const reasonFor = {
 		),
 	mountSilent: (timeoutMs: number) =>
 		reason(
-			'mount-silent',
+			'mount-unresponsive',
 			`the private mount has not answered for ${timeoutMs} ms`,
 			'wait, hekafsd mounts it again; run `hfs_config status` to see which servers are up',
 		),
@@ -221,15 +221,15 @@ export const reasonFor = {
 	/** Without the copy's age, so that the sentence does not change all the time. */
 	readingCopy: (checkedAt: Date) =>
 		reason(
-			'reading-copy',
+			'reading-mirror',
 			`reads are served from this node's copy of ${checkedAt.toISOString()}`,
 			'wait: reads return to the filesystem as soon as it answers; the other reasons say why it does not',
 		),
 	copyNotKept: (problem: string) =>
 		reason(
-			'copy-not-kept',
+			'mirror-incomplete',
 			`this node's copy for reading without quorum is not up to date: ${problem}`,
-			'when the disk is full, make room on it; when the tree is too large, remove what does not belong in it, or raise --copy-limit; see "copy" in `hfs_config status --json` for what is kept',
+			'when the disk is full, make room on it; when the tree is too large, remove what does not belong in it, or raise --mirror-limit; see "copy" in `hfs_config status --json` for what is kept',
 		),
 	peerUnreachable: (node: string, problem: string) =>
 		reason(

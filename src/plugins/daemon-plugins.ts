@@ -163,7 +163,7 @@ class DaemonHooks {
 const LOOKING_AT_FOLDER = {everyMs: 1000, share: 20, restMaxMs: 5000};
 
 interface PluginsOptions extends DaemonHooksOptions {
-	readonly validatorLimitMs: number;
+	readonly validatorTimeoutMs: number;
 	readonly validatorFailure: FailurePolicy;
 	readonly validatorUser: string;
 	/** hekafsd's --run and --backend, which determine where `root` can be. */
@@ -187,7 +187,7 @@ export class Plugins implements Validation {
 
 	constructor(options: PluginsOptions) {
 		this.#o = options;
-		const {plugins: directory, validatorLimitMs: limitMs, validatorFailure: onFailure, log} = options;
+		const {plugins: directory, validatorTimeoutMs: limitMs, validatorFailure: onFailure, log} = options;
 		const {validatorUser: user, backend, run} = options;
 		const tree =
 			backend.kind === 'local'

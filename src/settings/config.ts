@@ -87,7 +87,7 @@ export interface DaemonConfig {
 	/** Threads that serve the overlay while nothing hangs. */
 	readonly workers: number;
 	/** Bytes of content that the copy for reading without quorum may hold. */
-	readonly copyLimitBytes: number;
+	readonly mirrorLimitBytes: number;
 	/** Which version stays when versions can't decide. */
 	readonly splitBrain: SplitBrainPolicy;
 	/** How long versions stay in the quarantine, and how much of them. */
@@ -100,7 +100,7 @@ export interface DaemonConfig {
 	/** The directory with validators and hooks. */
 	readonly plugins: string;
 	/** How long a validator may check one content. */
-	readonly validatorLimitMs: number;
+	readonly validatorTimeoutMs: number;
 	/** Whether a content is accepted when its validator gives no answer. */
 	readonly validatorFailure: FailurePolicy;
 	/** The user that validators run as: an account name or `UID:GID`. */
@@ -169,14 +169,14 @@ const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 		entryTimeoutMs: flags.entryTimeout * 1000,
 		daemonize: flags.daemonize === true,
 		workers: flags.workers,
-		copyLimitBytes: flags.copyLimit * MIB,
+		mirrorLimitBytes: flags.mirrorLimit * MIB,
 		splitBrain: flags.splitBrain,
 		quarantineDays: flags.quarantineDays,
 		quarantineLimitBytes: flags.quarantineLimit * MIB,
 		pageChanges: flags.pageChanges,
 		watchers: flags.watchers === 'on',
 		plugins: flags.plugins,
-		validatorLimitMs: flags.validatorLimit * 1000,
+		validatorTimeoutMs: flags.validatorTimeout * 1000,
 		validatorFailure: flags.validatorFailure,
 		validatorUser: flags.validatorUser,
 		controlSocket: controlSocketIn(flags.run),

@@ -44,14 +44,14 @@ export interface Flags {
 	foreground?: true;
 	daemonize?: true;
 	workers: number;
-	copyLimit: number;
+	mirrorLimit: number;
 	splitBrain: SplitBrainPolicy;
 	quarantineDays: number;
 	quarantineLimit: number;
 	pageChanges: PageChanges;
 	watchers: 'on' | 'off';
 	plugins: string;
-	validatorLimit: number;
+	validatorTimeout: number;
 	validatorFailure: FailurePolicy;
 	validatorUser: string;
 	config?: string;
@@ -110,7 +110,7 @@ const addTimes = (command: Command): Command =>
 const addKeeping = (command: Command): Command =>
 	command
 		.option(
-			'--copy-limit <mib>',
+			'--mirror-limit <mib>',
 			'content that this node keeps for reading without quorum',
 			parseCount(1, 65_536),
 			256,
@@ -144,7 +144,7 @@ const addKeeping = (command: Command): Command =>
 const addPlugins = (command: Command): Command =>
 	command
 		.option('--plugins <dir>', 'validators and hooks', parsePath, '/etc/hekafs.d')
-		.option('--validator-limit <s>', 'how long a validator may look at a file', parseSeconds(0.1, 5), 1)
+		.option('--validator-timeout <s>', 'how long a validator may look at a file', parseSeconds(0.1, 5), 1)
 		.option(
 			'--validator-failure <kind>',
 			'a file whose validator comes to no answer: refuse, or accept',

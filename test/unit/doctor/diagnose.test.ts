@@ -211,7 +211,7 @@ test('a node that is gone is one finding, whatever follows from it', t => {
 	];
 	const lost = saying(...reasons);
 	const silent = {...BETA, ...away, http: at('silent', 1), brick: at('silent', 2), glusterd: at('silent', 3)};
-	t.deepEqual(codes({...lost, members: seen([silent, GAMMA])}), ['node-silent']);
+	t.deepEqual(codes({...lost, members: seen([silent, GAMMA])}), ['node-unresponsive']);
 	const down = {...BETA, ...away, http: at('refused', 8080), brick: at('refused', 24_100)};
 	const servers = SET.servers.map(({uuid, address}) => ({uuid, address, up: uuid === NODE_A}));
 	const alone = {report: seen(reportOf({servers}, ...reasons))};

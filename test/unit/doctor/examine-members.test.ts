@@ -158,7 +158,7 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 	}
 	const gamma = {...GAMMA, report: seen(reportOf({set}))};
 	const one = only({report, members: seen([without(BETA, 'silent'), gamma])});
-	t.is(one.code, 'node-silent');
+	t.is(one.code, 'node-unresponsive');
 	t.regex(one.remedy.text, /hfs_config retire/, 'two of three servers may decide that');
 	const retired = only({report, members: seen([{...without(BETA, 'silent'), brick: null}, gamma])});
 	t.regex(
@@ -180,7 +180,7 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 	});
 	t.deepEqual(
 		findings.map(({code}) => code),
-		['node-silent', 'node-silent'],
+		['node-unresponsive', 'node-unresponsive'],
 	);
 	t.notRegex(JSON.stringify(findings), /retire/);
 });

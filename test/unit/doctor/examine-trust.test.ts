@@ -183,7 +183,7 @@ test('an occupied port is one finding, on that node and on the others', t => {
 	for (const [changes, expected] of [
 		[{report: seen(reportOf({node: {uuid: NODE_B, hostname: 'beta'}}, brickDown))}, 'port-in-use'],
 		[{...AWAY, has: 'no-tls'}, 'port-in-use'],
-		[{...AWAY, has: 'no-answer'}, 'hekafsd-silent'],
+		[{...AWAY, has: 'no-answer'}, 'hekafsd-unresponsive'],
 	] as const) {
 		const {code, remedy} = only({members: seen([{...BETA, ...changes}, GAMMA])});
 		t.deepEqual([code, remedy.on, remedy.command], [expected, 'beta', 'hfs_config doctor']);

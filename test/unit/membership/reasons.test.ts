@@ -18,7 +18,7 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'no-filesystem': reasonFor.noFilesystem(),
 	'no-members': reasonFor.noMembers(),
 	'mount-failed': reasonFor.mountFailed('glusterfs ended with 1'),
-	'mount-silent': reasonFor.mountSilent(2000),
+	'mount-unresponsive': reasonFor.mountSilent(2000),
 	'markers-unreadable': reasonFor.markersUnreadable('ENOTCONN'),
 	'marker-missing': reasonFor.markerMissing(serverOf(1), set),
 	'marker-foreign': reasonFor.markerForeign(uuidOf(3), markerOf(3), set),
@@ -33,8 +33,8 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 	'server-down': reasonFor.serverDown(serverOf(2)),
 	'heals-pending': reasonFor.healsPending(4),
 	'split-brain': reasonFor.splitBrain(1),
-	'reading-copy': reasonFor.readingCopy(new Date(0)),
-	'copy-not-kept': reasonFor.copyNotKept('more than 256 MiB of content'),
+	'reading-mirror': reasonFor.readingCopy(new Date(0)),
+	'mirror-incomplete': reasonFor.copyNotKept('more than 256 MiB of content'),
 	'peer-unreachable': reasonFor.peerUnreachable('h3', 'refused'),
 	'members-unknown': reasonFor.membersUnknown('glusterd is not running'),
 	'not-joined': reasonFor.notJoined('h1'),
@@ -61,7 +61,7 @@ test('a reason names what it is about', t => {
 	t.regex(reasonFor.tooFewServers(set, uuids(1, 2)).remedy, /retire NODE/);
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
 	// Whoever reads it later would take an age for that of the moment.
-	t.regex(samples['reading-copy'].text, /copy of 1970-01-01T00:00:00.000Z$/);
+	t.regex(samples['reading-mirror'].text, /copy of 1970-01-01T00:00:00.000Z$/);
 	t.regex(reasonFor.healsUnknown().text, /not known yet whether heals/);
 	t.regex(reasonFor.splitBrainFound('2 of data', true).text, /2 of data$/);
 });

@@ -30,14 +30,14 @@ test('without flags: the paths and ports of DESIGN', t => {
 		entryTimeoutMs: 800,
 		daemonize: false,
 		workers: 8,
-		copyLimitBytes: 256 << 20,
+		mirrorLimitBytes: 256 << 20,
 		splitBrain: 'most',
 		quarantineDays: 90,
 		quarantineLimitBytes: 256 << 20,
 		pageChanges: 'plain',
 		watchers: true,
 		plugins: '/etc/hekafs.d',
-		validatorLimitMs: 1000,
+		validatorTimeoutMs: 1000,
 		validatorFailure: 'refuse',
 		validatorUser: '65529:65529',
 		controlSocket: '/run/hekafs/control.sock',
@@ -48,8 +48,8 @@ test('every flag is taken over', t => {
 	const flags =
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
-		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --copy-limit 3 ' +
-		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-limit 0.5 --validator-failure accept --validator-user checker';
+		'--read-deadline 1 --write-deadline 3.5 --lock-deadline 60 --entry-timeout 3 --daemonize --workers 6 --mirror-limit 3 ' +
+		'--split-brain ask --quarantine-days 7 --quarantine-limit 5 --page-changes names --watchers off --plugins /p --validator-timeout 0.5 --validator-failure accept --validator-user checker';
 	t.deepEqual(parseDaemonConfig(flags.split(' ')), {
 		mountpoint: '/m',
 		backend: {kind: 'local', directory: '/b'},
@@ -69,14 +69,14 @@ test('every flag is taken over', t => {
 		entryTimeoutMs: 3000,
 		daemonize: true,
 		workers: 6,
-		copyLimitBytes: 3 << 20,
+		mirrorLimitBytes: 3 << 20,
 		splitBrain: 'ask',
 		quarantineDays: 7,
 		quarantineLimitBytes: 5 << 20,
 		pageChanges: 'names',
 		watchers: false,
 		plugins: '/p',
-		validatorLimitMs: 500,
+		validatorTimeoutMs: 500,
 		validatorFailure: 'accept',
 		validatorUser: 'checker',
 		controlSocket: '/r/control.sock',
