@@ -287,3 +287,18 @@ nativeTest(NEEDS, 'three servers are restarted one after the other: locks are ke
 		[1, 2, 3, 1].map(number => cluster.host(number)),
 	);
 });
+
+nativeTest(NEEDS, 'a remount keeps the locks of the node', async t => {
+	const cluster = await threeServers(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	const start = await starterFor(t, h1);
+	const holder = await start(h1, 'hold');
+	for (const when of ['after the first remount', 'after the second remount']) {
+		await config(h1, 'remount');
+		await untilSentinel(h1, 'healthy', true);
+		const contender = await h2.exec(['flock', '-ns', `${ROOT}/locks-${directories}/flock`, 'true']);
+		t.is(contender.exitCode, 1, when);
+		checkSilent(t, when, {holder, others: [], log: cluster.outputOf(h1)});
+		t.false(cluster.outputOf(h1).includes(`locks-${directories}/flock`), `no loss is logged ${when}`);
+	}
+});

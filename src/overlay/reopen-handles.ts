@@ -215,8 +215,12 @@ export class Bindings {
 		if (isNothing(locked)) return 0;
 		const epoch = this.#connections.look(generation);
 		if (epoch < 0) return epoch;
-		const moved = moveLocks(handle.fd, fd, locked, () =>
-			this.#newLocks.areHeldBack(generation, handle.generation),
+		const moved = moveLocks(
+			handle.fd,
+			fd,
+			locked,
+			() => this.#newLocks.areHeldBack(generation, handle.generation),
+			() => this.#connections.previousMountHeldLock(handle.generation, generation, this.#held.sinceOf(fh)),
 		);
 		if (moved < 0 || this.#held.isLost(fh)) return Math.min(moved, 0);
 		if (moved === 1) this.known(handle, epoch);

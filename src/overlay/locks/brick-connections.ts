@@ -19,10 +19,14 @@ const EPOCH = 2;
 const COUNT = 3;
 /** Time of the last look, by `steadyMs`. */
 const LOOKED_AT = 4;
-const HEADER = 5;
+/** Process ID of the GlusterFS client. */
+const CLIENT = 5;
+const HEADER = 6;
 /** Per connection: its socket, and the epoch in which it was first seen. */
 const WORDS = 2;
 const CONNECTIONS_MAX = 16;
+/** The buffer holds two tables of this many words: the current generation's, then the previous generation's. */
+const TABLE_WORDS = HEADER + CONNECTIONS_MAX * WORDS;
 
 const STATE = cstring('.meta/graphs/active/afr/private');
 const TEXT_MAX_BYTES = 16_384;
@@ -30,21 +34,23 @@ const TEXT_MAX_BYTES = 16_384;
 const RECENT_MS = 10;
 
 export const createConnectionCells = (): SharedArrayBuffer =>
-	new SharedArrayBuffer((HEADER + CONNECTIONS_MAX * WORDS) * Int32Array.BYTES_PER_ELEMENT);
+	new SharedArrayBuffer(2 * TABLE_WORDS * Int32Array.BYTES_PER_ELEMENT);
 
 /** The connections as one process leaves them to the next: their sockets, and since which epoch each exists. */
 export interface ConnectionsRecord {
 	readonly generation: number;
+	readonly client: number;
 	readonly epoch: number;
 	readonly sockets: ReadonlyArray<readonly [socket: number, seenIn: number]>;
 }
 
 /** @param buffer of `createConnectionCells` */
-export const recordOfConnections = (buffer: SharedArrayBuffer): ConnectionsRecord => {
+export const recordOfConnections = (buffer: ArrayBufferLike): ConnectionsRecord => {
 	const cells = new Int32Array(buffer);
 	const at = (i: number): number => HEADER + i * WORDS;
 	return {
 		generation: cells[GENERATION]!,
+		client: cells[CLIENT]!,
 		epoch: cells[EPOCH]!,
 		sockets: Array.from({length: cells[COUNT]!}, (_, i) => [cells[at(i)]!, cells[at(i) + 1]!]),
 	};
@@ -53,10 +59,11 @@ export const recordOfConnections = (buffer: SharedArrayBuffer): ConnectionsRecor
 /** Takes the connections over. @param buffer of `createConnectionCells` */
 export const fillConnections = (
 	buffer: SharedArrayBuffer,
-	{generation, epoch, sockets}: ConnectionsRecord,
+	{generation, client, epoch, sockets}: ConnectionsRecord,
 ): void => {
 	const cells = new Int32Array(buffer);
 	cells[GENERATION] = generation;
+	cells[CLIENT] = client;
 	cells[EPOCH] = epoch;
 	cells[COUNT] = sockets.length;
 	cells.set(sockets.flat(), HEADER);
@@ -79,6 +86,9 @@ export interface Standing {
 	/** No brick is away: all know the locks, once these are taken again. */
 	readonly areAll: boolean;
 }
+
+/** @param state AFR's state dump. */
+const countBricks = (state: string): number => state.match(/^child_up\[\d+\] = /gm)?.length ?? 0;
 
 export class BrickConnections {
 	readonly #cells: Int32Array;
@@ -113,7 +123,7 @@ export class BrickConnections {
 		return this.#lock.run(() => {
 			const nowMs = steadyMs();
 			const sockets = this.#sockets.of(client);
-			return sockets === undefined ? -ERRNO.ENOTCONN : this.#note(generation, sockets, nowMs);
+			return sockets === undefined ? -ERRNO.ENOTCONN : this.#note(generation, client, sockets, nowMs);
 		});
 	}
 
@@ -132,7 +142,7 @@ export class BrickConnections {
 		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
 		// Without a quorum nothing is read or written. Behind a fence the next generation finds out.
 		if (typeof state === 'number' || !state.includes('\nup = 1\n')) return undefined;
-		const bricks = state.match(/^child_up\[\d+\] = /gm)?.length ?? 0;
+		const bricks = countBricks(state);
 		const up = state.match(/^child_up\[\d+\] = 1$/gm)?.length ?? 0;
 		const since = this.#lock.run(() => this.#connections().map(([, seenIn]) => seenIn));
 		const known = since.filter(seenIn => seenIn <= epoch).length;
@@ -145,6 +155,24 @@ export class BrickConnections {
 		};
 	}
 
+	/**
+	 * Checks that the previous mount of the same servers has held a lock without interruption. A successful lock request through
+	 * that mount does not prove it: a client that has reconnected simply acquires the lock again.
+	 * @param previous Generation in which the lock was held.
+	 * @param generation The current generation.
+	 * @param epoch Connection epoch in which the bricks last granted the lock.
+	 * @returns Whether a lock quorum of the connections of that epoch is still open; false if that cannot be determined.
+	 */
+	previousMountHeldLock(previous: number, generation: number, epoch: number): boolean {
+		if (this.#root.clientOf(generation) === 0) return true;
+		const table = recordOfConnections(this.#lock.run(() => this.#cells.slice(TABLE_WORDS).buffer));
+		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
+		if (table.generation !== previous || typeof state === 'number') return false;
+		const open = new Set(this.#sockets.of(table.client)?.map(socket => socket | 0));
+		const unbroken = table.sockets.filter(([socket, seenIn]) => seenIn <= epoch && open.has(socket));
+		return isKept(unbroken.length, countBricks(state));
+	}
+
 	#connections(): ReadonlyArray<readonly [socket: number, seenIn: number]> {
 		const cells = this.#cells;
 		return Array.from({length: cells[COUNT]!}, (_, i) => {
@@ -153,11 +181,13 @@ export class BrickConnections {
 		});
 	}
 
-	#note(generation: number, sockets: readonly number[], nowMs: number): number {
+	#note(generation: number, client: number, sockets: readonly number[], nowMs: number): number {
 		const cells = this.#cells;
 		cells[LOOKED_AT] = nowMs;
 		if (generation < cells[GENERATION]!) return cells[EPOCH]!;
 		const isNew = generation > cells[GENERATION]!;
+		if (isNew) cells.copyWithin(TABLE_WORDS, 0, TABLE_WORDS);
+		cells[CLIENT] = client;
 		const before = new Map(isNew ? [] : this.#connections());
 		// Signed, as in the cells.
 		const now = sockets.slice(0, CONNECTIONS_MAX).map(socket => socket | 0);

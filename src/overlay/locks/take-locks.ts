@@ -35,10 +35,17 @@ const all = (locked: Locked, operation: number, type: number): Locked => ({
  * Moves locks to a file's new descriptor. When both descriptors lead to the same servers, the old one's locks conflict. They are made
  * shared until the new descriptor has its own, so that no writer gets in between.
  * @param areHeldBack `NewLocks.areHeldBack`, called when the locks are taken
+ * @param wasHeldThroughout Whether the old mount never lost the locks. Called last, when a broken connection has been detected.
  * @returns 1 when no other node can have had the locks meanwhile; 0 when one can: they are taken all the same if they are free; a negative
  * errno when this can't be told now
  */
-export const moveLocks = (from: number, to: number, locked: Locked, areHeldBack: () => number): number => {
+export const moveLocks = (
+	from: number,
+	to: number,
+	locked: Locked,
+	areHeldBack: () => number,
+	wasHeldThroughout: () => boolean,
+): number => {
 	const taken = takeLocks(to, locked);
 	const isFirst = taken < 0 ? taken : areHeldBack();
 	if (isFirst < 0 && isFirst !== -ERRNO.EAGAIN) return isFirst;
@@ -49,7 +56,7 @@ export const moveLocks = (from: number, to: number, locked: Locked, areHeldBack:
 	// Without a conflict the old descriptor has no locks either: the servers have forgotten them.
 	const isFree = takeLocks(to, all(locked, LOCK.EX, F.WRLCK)) >= 0;
 	const shared = all(locked, LOCK.SH, F.RDLCK);
-	const isKept = !isFree && takeLocks(from, shared) >= 0 && takeLocks(to, shared) >= 0;
+	const isKept = !isFree && takeLocks(from, shared) >= 0 && takeLocks(to, shared) >= 0 && wasHeldThroughout();
 	if (!isFree) letGo(from, locked);
 	return takeLocks(to, locked) >= 0 && isKept ? 1 : 0;
 };

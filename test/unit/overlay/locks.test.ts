@@ -96,6 +96,41 @@ test('a lock is kept while those who know it keep everybody else from a quorum',
 	t.deepEqual(kept(4), [false, false, false, true, true]);
 });
 
+test('a lock survives a remount only while a quorum of its original connections is open', t => {
+	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-connections-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const replicate = path.join(directory, '.meta/graphs/active/afr');
+	mkdirSync(replicate, {recursive: true});
+	writeFileSync(
+		path.join(replicate, 'private'),
+		'child_up[0] = 1\nchild_up[1] = 1\nchild_up[2] = 1\nup = 1\n',
+	);
+	const fd = openat(AT_FDCWD, cstring(directory), O.PATH | O.CLOEXEC);
+	t.teardown(() => void close(fd));
+	const socketsByClient = new Map([
+		[101, [11, 12, 13]],
+		[102, [21, 22, 23]],
+	]);
+	const connections = new BrickConnections(
+		createConnectionCells(),
+		{clientOf: generation => 100 + generation},
+		{inDirectory: (_nodeid, _generation, use) => use(fd)},
+		{of: client => socketsByClient.get(client)},
+	);
+	const epoch = connections.look(1);
+	connections.look(2);
+	const survivesWith = (...sockets: number[]): boolean => {
+		socketsByClient.set(101, sockets);
+		return connections.previousMountHeldLock(1, 2, epoch);
+	};
+	t.true(survivesWith(11, 12, 13));
+	t.false(connections.previousMountHeldLock(1, 2, epoch - 1), 'the lock is older than the connections');
+	t.true(survivesWith(11, 12, 14), 'one brick was restarted');
+	t.false(survivesWith(11, 14, 15), 'the old client has reconnected after a partition');
+	socketsByClient.delete(101);
+	t.false(connections.previousMountHeldLock(1, 2, epoch), 'the old client has exited');
+});
+
 const RANGE = {start: 10n, end: 19n, pid: 1};
 const LOCKED: Readonly<Record<string, Locked>> = {
 	flock: {flock: LOCK.EX, ranges: []},
@@ -116,20 +151,28 @@ for (const [kind, locked] of Object.entries(LOCKED))
 		t.is(takeLocks(old!, locked), 0);
 		const areHeldBack = (): number => 1;
 		const maybeNot = (): number => 0;
-		t.is(moveLocks(old!, next!, locked, maybeNot), 1, 'the old one had it until then');
+		const uninterrupted = (): boolean => true;
+		t.is(moveLocks(old!, next!, locked, maybeNot, uninterrupted), 1, 'the old one had it until then');
 		t.true(takeLocks(other!, exclusive) < 0, 'the new one has it');
 		t.true(takeLocks(old!, exclusive) < 0, 'the old one has not');
 		close(next!);
-		t.is(moveLocks(old!, other!, locked, maybeNot), 0, 'it was forgotten');
+		t.is(moveLocks(old!, other!, locked, maybeNot, uninterrupted), 0, 'it was forgotten');
 		t.is(
-			moveLocks(old!, other!, locked, areHeldBack),
+			moveLocks(old!, other!, locked, areHeldBack, uninterrupted),
 			1,
 			'it was forgotten, and nobody else can have had it',
 		);
 		close(other!);
 		const [rival, late] = [4, 5].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
 		t.is(takeLocks(rival!, exclusive), 0);
-		t.is(moveLocks(old!, late!, locked, areHeldBack), 0);
+		t.is(moveLocks(old!, late!, locked, areHeldBack, uninterrupted), 0);
+		letGo(rival!, exclusive);
+		t.is(takeLocks(old!, locked), 0);
+		t.is(
+			moveLocks(old!, late!, locked, maybeNot, () => false),
+			0,
+			'the old mount has reconnected',
+		);
 		for (const fd of [old!, rival!, late!]) close(fd);
 		rmSync(directory, {recursive: true});
 	});
