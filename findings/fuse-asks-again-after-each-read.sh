@@ -4,7 +4,7 @@
 # On a network filesystem each `cat file; stat file` waits for the servers once more. statx(2) with a mask that leaves STATX_ATIME out
 # is answered from the cache, and has the other attributes all the same.
 #
-# Version:  bindfs 1.14.7 with libfuse 3.14.0 (Debian 12), on the Linux of this machine (seen on 6.18).
+# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the Linux of this machine (seen on 6.18).
 # Expected: with attr_timeout=600 and noatime the second stat of a file costs nothing, read or not.
 # Seen:     one GETATTR for stat after a read, none without a read, none for statx without STATX_ATIME.
 #
@@ -17,7 +17,7 @@ if [ "${1-}" != inside ]; then
 	trap 'exit 1' HUP INT TERM
 	mkdir "$work"/{packages,root}
 	cd "$work/packages"
-	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse3-3=3.14.0-4
+	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse2=2.9.9-6+b1
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
 	# All processes and mounts end with these namespaces.

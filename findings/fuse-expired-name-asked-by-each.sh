@@ -3,7 +3,7 @@
 # sends its own. So a cached name that has just expired costs more than one that was never seen. The filesystem gets the later ones after it
 # has answered the first, and can't tell them from the lookups that precede mkdir(2) or O_EXCL, which pass the cache on purpose.
 #
-# Version:  bindfs 1.14.7 with libfuse 3.14.0 (Debian 12), on the Linux of this machine (seen on 6.18).
+# Version:  bindfs 1.14.7 with libfuse 2.9.9 (Debian 12), on the Linux of this machine (seen on 6.18).
 # Expected: one LOOKUP for eight processes, both times.
 # Seen:     1 LOOKUP for a name that the kernel does not know, 8 for the same name after its time-out.
 #
@@ -16,7 +16,7 @@ if [ "${1-}" != inside ]; then
 	trap 'exit 1' HUP INT TERM
 	mkdir "$work"/{packages,root}
 	cd "$work/packages"
-	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse3-3=3.14.0-4
+	timeout 120 apt-get -qq -o APT::Sandbox::User=root download bindfs=1.14.7-1 libfuse2=2.9.9-6+b1
 	for package in *.deb; do dpkg -x "$package" "$work/root"; done
 	cd "$OLDPWD"
 	# All processes and mounts end with these namespaces.
