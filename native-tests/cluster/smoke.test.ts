@@ -1,0 +1,52 @@
+/** The life of a cluster on three real nodes. This is the native test of the default tier of `run-tests`. */
+import {Cluster, config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
+import {LAB, nativeTest} from '../support/requirements.ts';
+import {waitFor} from '../support/wait-for.ts';
+
+nativeTest(
+	[...LAB, 'gluster'],
+	'three nodes bootstrap, join, write, lock, lose a server, lose quorum and recover',
+	async t => {
+		await using cluster = await Cluster.up(3);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+		const file = `${ROOT}/greeting`;
+
+		await cluster.bootstrap();
+		await config(h2, 'serve');
+		await config(h3, 'serve');
+		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
+		await h1.writeFile(file, 'three servers\n');
+		for (const host of [h2, h3]) t.is(await host.readFile(file), 'three servers\n');
+
+		const holder = await h2.spawn(['sh', '-c', `exec 9<${file} && flock 9 && echo held && exec sleep 600`]);
+		await holder.waitForOutput(/^held$/m);
+		t.is((await h1.exec(['flock', '-n', file, 'true'])).exitCode, 1, 'a lock excludes other nodes');
+		holder.signal('SIGKILL');
+		await h1.run(['flock', file, 'true']);
+
+		await h3.powerOff();
+		await untilSentinel(h1, 'degraded', true);
+		await h1.writeFile(file, 'two servers\n');
+		await waitFor(async () => (await h1.readFile('/var/lib/hekafs/copy/tree/greeting')) === 'two servers\n', {
+			what: 'the mirror has the latest write',
+		});
+
+		await h2.powerOff();
+		await waitFor(async () => /^no-quorum\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
+			what: 'the reason is the loss of quorum',
+		});
+		t.regex((await h1.exec(['sh', '-c', `echo refused >${file}`])).stderr, /Read-only file system/);
+		t.is(await h1.readFile(file), 'two servers\n', 'reads continue without quorum');
+
+		await Promise.all(
+			[h2, h3].map(async host => {
+				await host.powerOn();
+				await host.startGlusterd();
+				await cluster.start(host);
+			}),
+		);
+		await cluster.untilWhole();
+		t.is(await h3.readFile(file), 'two servers\n');
+		await h3.run(['touch', `${ROOT}/recovered`]);
+	},
+);
