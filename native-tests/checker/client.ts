@@ -1,18 +1,22 @@
 /**
- * A program that uses a filesystem as the scripts of a node do, and keeps a ledger elsewhere (history.ts):
- * `node client.js run ROOT NODE NODES LEDGER STOPFILE`, NODES separated by commas; ends when STOPFILE exists.
- * `node client.js look ROOT`: prints the tree.
+ * The history checker's client. It uses the filesystem as a node's scripts do and logs each operation to a ledger
+ * (history.ts).
+ * - `node client.js run ROOT NODE NODES LEDGER STOPFILE` runs until STOPFILE exists. NODES is comma-separated.
+ * - `node client.js look ROOT` prints the tree as JSON.
  */
 import fs from 'node:fs';
 import path from 'node:path';
 import {type Action, DIRECTORIES, nameOfNew, readHistory, type Tree} from './history.ts';
 
-/** Four nodes share one machine, and a change costs them 70 ms of its time: without a rest what starts takes half a minute. */
+/**
+ * Four nodes share one machine, and each change costs 70 ms of CPU time. Without the pause, starting a daemon takes
+ * half a minute.
+ */
 const PAUSE_MS = 1500;
 const LIMIT_MS = 3_600_000;
-/** All nodes want a new name so often. */
+/** Interval at which all nodes compete for a new exclusive name. */
 const CLAIM_MS = 500;
-/** How long a file lives, counted in rounds; every other one stays. */
+/** Every second file is removed after this many rounds. */
 const KEPT = 5;
 
 interface Client {
@@ -22,7 +26,7 @@ interface Client {
 	readonly ledger: number;
 }
 
-/** Node has no name for some: `Unknown system error -116`. */
+/** Returns an error's code as one word. Node reports some errnos without a name, as `Unknown system error -116`. */
 const codeOf = (error: unknown): string =>
 	((error as NodeJS.ErrnoException).code ?? 'EUNKNOWN').replace('Unknown system error -', 'errno-');
 
@@ -37,7 +41,7 @@ const attempt = ({ledger}: Client, action: Action, key: string, number: number, 
 	}
 };
 
-/** What a node reads while its gate is open comes from the servers. */
+/** Reads a register. Only a read during which the gate stays open is known to come from the servers. */
 const readRegister = ({root, ledger}: Client, of: string): void => {
 	const isOpen = (): boolean => fs.existsSync(path.join(root, '.hekafs', 'writable'));
 	const before = isOpen();
@@ -49,7 +53,7 @@ const readRegister = ({root, ledger}: Client, of: string): void => {
 	}
 };
 
-/** @param n number of the round; it goes on where the client before was ended */
+/** Runs one round of operations. `n` continues from the last round of the previous client. */
 const round = (client: Client, n: number): void => {
 	const {root, node, nodes} = client;
 	const at = (directory: (typeof DIRECTORIES)[number], name: string): string =>
@@ -113,7 +117,7 @@ if (mode === 'run') {
 		0,
 	);
 	const file = fs.openSync(ledger, 'a');
-	// A power-off may have cut the last line.
+	// A power-off may have truncated the last line.
 	fs.ftruncateSync(file, text.lastIndexOf('\n') + 1);
 	run({root, node, nodes: nodes.split(','), ledger: file}, last + 1, stopFile);
 }

@@ -1,4 +1,4 @@
-/** What a failed run leaves for those who look for the cause; the hosts are gone by then. */
+/** Saves diagnostics of a failed run before its hosts are destroyed. */
 import {cp, mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {type Cluster} from '../support/cluster.ts';
@@ -21,7 +21,7 @@ const keepOf = async (cluster: Cluster, host: Host, directory: string): Promise<
 	for (const [name, text] of Object.entries(texts)) await writeFile(join(directory, name), text);
 };
 
-/** Writes logs, journals, ledgers and the bricks' attributes to a directory, below it one for each host. */
+/** Writes logs, journals, ledgers and brick xattrs to one subdirectory per host. */
 export const keepEvidence = async (cluster: Cluster, directory: string): Promise<void> => {
 	for (const host of cluster.lab.hosts) await keepOf(cluster, host, join(directory, host.name));
 };

@@ -1,11 +1,11 @@
-/** What breaks on a host, and how it is mended. */
+/** The faults that the history checker injects. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {SETTLED_AFTER_MS} from '../../src/daemon/crash-recovery.ts';
 import {type Cluster} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {cutPower, fillDisk, makeRoom} from '../support/own-disk.ts';
 
-/** What its command line contains. */
+/** A substring of each process's command line. */
 const PROCESSES = {
 	brick: '--process-name brick',
 	mount: '--process-name fuse',
@@ -15,13 +15,13 @@ const PROCESSES = {
 export interface Faulty {
 	readonly cluster: Cluster;
 	readonly host: Host;
-	/** How long it stays broken. */
+	/** Duration of the fault. */
 	readonly holdMs: number;
-	/** After a power cut: the clients of the host begin again. */
+	/** Restarts the host's client after a power cut. */
 	readonly onReturn: () => Promise<void>;
 }
 
-/** hekafsd may have ended it meanwhile. */
+/** Sends a signal, tolerating that hekafsd may already have stopped the process. */
 const signal = (host: Host, pid: number, name: NodeJS.Signals): void => {
 	try {
 		host.signal(pid, name);
@@ -46,7 +46,10 @@ const stop =
 		for (const pid of pids) signal(host, pid, 'SIGCONT');
 	};
 
-/** By name, as the report lists them. Each ends when what it broke can mend itself. */
+/**
+ * Faults by their name in the report. Each function returns once the cause is removed and the cluster can recover by
+ * itself.
+ */
 export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>> = {
 	'kill -9 of the brick': kill('brick'),
 	'kill -9 of the mount': kill('mount'),
@@ -59,7 +62,7 @@ export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>>
 		await daemon.exited;
 		await delay(holdMs);
 		await cluster.start(host);
-		// When three in a row die sooner, the mount is given up on purpose (daemon/given-up.test.ts).
+		// After three crashes in quicker succession, the mount is deliberately abandoned (docs/adr/0081).
 		await delay(SETTLED_AFTER_MS);
 	},
 	'full disk': async ({host, holdMs}) => {
@@ -67,7 +70,7 @@ export const FAULTS: Readonly<Record<string, (faulty: Faulty) => Promise<void>>>
 		await delay(holdMs);
 		await makeRoom(host);
 	},
-	'cut off without a word': async ({host, holdMs}) => {
+	'network partition': async ({host, holdMs}) => {
 		await host.partition();
 		await delay(holdMs);
 		await host.healNet();

@@ -1,35 +1,39 @@
-/** What clients did and what became of it, as their ledgers tell it. Pure. */
+/** Parses client ledgers into histories of operations and their outcomes. Pure. */
 
 export const DIRECTORIES = ['registers', 'claims', 'logs', 'files'] as const;
 
 /**
- * - `set`: the node's register gets a number, by a new file and a rename; numbers only grow
- * - `read`: the register of the node that is the key; `copy`: the same while writes were refused, when the node's own copy may answer
- * - `claim`: a name that all nodes want, made exclusively
- * - `append`: a line to the node's log
- * - `make`, `remove`: a file of the node's own
+ * - `set`: writes an increasing number to the node's register, with a temporary file and a rename
+ * - `read`: reads the register of the node named by the key
+ * - `copy`: like `read`, but while writes were refused, so the value may come from the mirror
+ * - `claim`: exclusively creates a name that all nodes compete for
+ * - `append`: appends a line to the node's log
+ * - `make`, `remove`: create and remove one of the node's own files
  */
 export type Action = 'set' | 'read' | 'copy' | 'claim' | 'append' | 'make' | 'remove';
 
-/** Under which a node's register is written before it gets its name. */
+/** Returns the temporary name under which a node's register is written before the rename. */
 export const nameOfNew = (node: string): string => `${node}.new`;
 
 export interface Operation {
 	readonly action: Action;
 	readonly key: string;
 	readonly number: number;
-	/** `unknown`: it may have been done, or be done later; `refused`: by its errno it was not and never will be. */
+	/**
+	 * `unknown`: may have taken effect, or may do so later. `refused`: the errno guarantees that it never takes effect.
+	 */
 	readonly result: 'done' | 'refused' | 'unknown';
-	/** `none` where it was done, or where nobody was left to hear of it. */
+	/** `none` if the operation succeeded, or if the client died before it returned. */
 	readonly errno: string;
 }
 
-/** By these the filesystem says that nothing was done. */
+/** Errnos that guarantee that the operation had no effect. */
 const DEFINITE = new Set(['EROFS', 'EEXIST']);
 
 /**
- * @param ledger a line before each operation, `? set h1 7`, and one after it: `= set h1 7` or `! set h1 7 EROFS`. Of a read only
- * the latter. Whatever ended the client may have cut off its last line.
+ * Parses a ledger into its operations, in order.
+ * @param ledger One line before each operation (`? set h1 7`) and one after it (`= set h1 7` or `! set h1 7 EROFS`).
+ *   Reads have only the second. The last line may be truncated.
  */
 export const readHistory = (ledger: string): readonly Operation[] => {
 	const operations: Operation[] = [];
@@ -55,5 +59,5 @@ export const readHistory = (ledger: string): readonly Operation[] => {
 	return open === undefined ? operations : [...operations, open];
 };
 
-/** Every file of a tree by directory and name: its content, of a symbolic link where it leads to. */
+/** The content of every file, or the target of a symbolic link, by directory and name. */
 export type Tree = Readonly<Record<(typeof DIRECTORIES)[number], Readonly<Record<string, string>>>>;

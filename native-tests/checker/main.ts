@@ -1,4 +1,4 @@
-/** `npm run test:history -- [options]`: the history checker for as long as one likes; writes its result to docs/RELIABILITY.md. */
+/** Entry point of `npm run test:history`: runs the history checker and writes the result to docs/RELIABILITY.md. */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -15,11 +15,11 @@ const NAMES = Object.keys(FAULTS)
 	.join('');
 const USAGE = `Usage: npm run test:history -- [--minutes N] [--seed N] [--fault NAME]… [--no-report] [--evidence DIR]
 
-  --minutes N   how long things break (default: 10)
-  --seed N      what breaks, where, for how long (default: a random one, which is printed)
-  --fault NAME  only this fault, or these:${NAMES}
-  --no-report   leave docs/RELIABILITY.md as it is
-  --evidence D  when something is wrong, write logs, journals and the bricks' attributes to this directory
+  --minutes N   how long to inject faults (default: 10)
+  --seed N      seed for the choice of faults, hosts and durations (default: random, and printed)
+  --fault NAME  inject only this fault; may be repeated:${NAMES}
+  --no-report   do not update docs/RELIABILITY.md
+  --evidence D  on failure, write logs, journals and brick xattrs to this directory
                 (default: hekafs-history-SEED in the temporary directory)
 `;
 const DOCUMENT = join(repositoryPath, 'docs', 'RELIABILITY.md');
@@ -53,13 +53,13 @@ const main = async (): Promise<number> => {
 		return 2;
 	}
 	if (process.getuid?.() !== 0) {
-		process.stderr.write('npm run test:history needs root: it makes namespaces and mounts\n');
+		process.stderr.write('npm run test:history needs root to create namespaces and mounts\n');
 		return 7;
 	}
 	const seed = Number(values.seed ?? randomInt(1, 1_000_000));
 	const minutes = Number(values.minutes);
 	say(`seed ${seed}, ${minutes} minutes`);
-	// A fault may not come again, even with the same seed.
+	// A failure may not be reproducible, even with the same seed.
 	const evidence = values.evidence ?? join(tmpdir(), `hekafs-history-${seed}`);
 	const checked = await check({
 		seed,
@@ -69,7 +69,7 @@ const main = async (): Promise<number> => {
 		evidence,
 	});
 	for (const sentence of checked.wrong) say(sentence);
-	if (checked.wrong.length > 0) say(`logs, ledgers and the bricks' attributes are in ${evidence}`);
+	if (checked.wrong.length > 0) say(`logs, ledgers and brick xattrs are in ${evidence}`);
 	const summary = summaryOf(checked);
 	say(summary);
 	if (values['no-report'] !== true) {

@@ -1,4 +1,7 @@
-/** One run of the history checker: clients on four nodes, random faults, and in the end the question whether it all can be true. */
+/**
+ * One run of the history checker: runs clients on four nodes, injects random faults, and checks the histories for
+ * violations.
+ */
 import {setTimeout as delay} from 'node:timers/promises';
 import {isDeepStrictEqual} from 'node:util';
 import {randomFrom} from '../crash/cases.ts';
@@ -17,18 +20,21 @@ const NODES = 4;
 const SERVERS = 3;
 const HOLD_MS = [1000, 7000] as const;
 const REST_MS = [500, 6000] as const;
-/** Between two changes of the server set. */
+/** Range of the interval between two changes of the server set. */
 const CHANGE_MS = [10_000, 30_000] as const;
-/** A change begins in a healthy cluster: so long is one waited for. */
+/** How long a change of the server set waits for a healthy cluster before it starts anyway. */
 const CALM_LIMIT_MS = 40_000;
-/** Every other change is left in peace; in the others things break again so long after their beginning, at most. */
+/** Half of the changes run without faults. In the others, faults resume at most this long after the start. */
 const HEAD_START_MS = 15_000;
-/** Everything is up again, and heals by itself, while the clients go on. On an idle machine it takes seconds (the summary says how many); a full one is no violation. */
+/**
+ * Time allowed for healing after the last fault. It takes seconds on an idle machine, but an overloaded one must not
+ * fail the run.
+ */
 const SETTLE_LIMIT_MS = 300_000;
-/** Of each log, when that is not reached. */
+/** Number of lines shown from each log if the cluster does not become healthy. */
 const LINES_SHOWN = 25;
 const SELF_HEAL_COMPLAINTS = `grep -E '] [WE] ' /var/log/hekafs/self-heal.log | tail -n ${LINES_SHOWN / 5}`;
-/** In hekafsd's output: why its users got ENOTCONN. */
+/** Matches the hekafsd log lines that explain why clients got ENOTCONN. */
 const MOUNT_LOST = /^.*(?:can't take over|the mount is given up|hekafsd before is lost).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
 const STOP_FILE = '/run/stop-checking';
@@ -36,27 +42,27 @@ const LEDGER = '/srv/ledger';
 
 export interface CheckOptions {
 	readonly seed: number;
-	/** How long things break. */
+	/** How long faults are injected. */
 	readonly durationMs: number;
 	/** Names in `FAULTS`; default: all. */
 	readonly faults?: readonly string[] | undefined;
 	readonly onEvent: (text: string) => void;
-	/** Directory for what helps to find the cause, when something is wrong. */
+	/** Directory for diagnostics if the run fails. */
 	readonly evidence?: string;
 }
 
 export interface Checked {
-	/** Of each node. */
+	/** By node name. */
 	readonly histories: ReadonlyMap<string, readonly Operation[]>;
-	/** How often each fault was there. */
+	/** How often each fault was injected. */
 	readonly faults: ReadonlyMap<string, number>;
 	readonly changes: number;
-	/** From the last mending until all nodes were healthy. */
+	/** Time from the end of the last fault until all nodes were healthy. */
 	readonly settledMs: number;
 	readonly wrong: readonly string[];
 }
 
-/** The names of the config servers, as a node knows them. */
+/** Returns the names of the config servers according to a node. */
 const serversOf = async (host: Host): Promise<readonly string[]> =>
 	((await statusOf(host)).set?.servers ?? []).map(({address}) => address);
 
@@ -68,7 +74,7 @@ class Run {
 	readonly #endMs: number;
 	readonly #clients = new Map<string, HostProcess>();
 	readonly faults = new Map<string, number>();
-	/** Nothing more breaks before it is over. */
+	/** No new fault is injected until this resolves. */
 	#calm: Promise<unknown> = Promise.resolve();
 
 	constructor(cluster: Cluster, options: CheckOptions) {
@@ -87,7 +93,7 @@ class Run {
 		this.#clients.set(host.name, await host.spawn(argv));
 	}
 
-	/** Breaks one host after the other. Two of these at once take the quorum away now and then. */
+	/** Injects faults into these hosts, one at a time. Two concurrent calls occasionally cause a loss of quorum. */
 	async breakHosts(hosts: readonly Host[], seed: number): Promise<void> {
 		const random = randomFrom(seed);
 		const between = ([from, to]: readonly [number, number]): number => from + random() * (to - from);
@@ -112,24 +118,27 @@ class Run {
 		}
 	}
 
-	/** The last node joins and leaves, while things break. */
+	/** Makes a host alternately serve and retire while faults are injected. */
 	async changeSet(host: Host, seed: number): Promise<void> {
 		const random = randomFrom(seed);
 		for (;;) {
 			await delay(CHANGE_MS[0] + random() * (CHANGE_MS[1] - CHANGE_MS[0]));
 			if (performance.now() >= this.#endMs) return;
-			// A change that was begun goes on when the command has ended, whatever that said.
+			// A change that has started may complete after the command has failed, so the current role is queried each time.
 			const serves = (await serversOf(host)).includes(host.name);
 			const headStartMs = random() < 0.5 ? COMMAND_LIMIT_MS : random() * HEAD_START_MS;
 			const {exitCode, stderr} = await this.#afterCalm(host, headStartMs, async () =>
 				host.hfs(serves ? ['retire'] : ['serve', '--no-wait'], {timeoutMs: COMMAND_LIMIT_MS}),
 			);
 			const why = /^hfs_config: .*/m.exec(stderr)?.[0] ?? '';
-			this.#o.onEvent(`${host.name}: ${serves ? 'retire' : 'serve'} ended with ${String(exitCode)} ${why}`);
+			this.#o.onEvent(`${host.name}: ${serves ? 'retire' : 'serve'} exited with ${String(exitCode)} ${why}`);
 		}
 	}
 
-	/** Begins something when all is well, and lets things break again so long after, or when it has ended. */
+	/**
+	 * Pauses the faults and starts an action once the host is healthy. Faults resume after `headStartMs`, or when the
+	 * action ends.
+	 */
 	async #afterCalm<T>(host: Host, headStartMs: number, begin: () => Promise<T>): Promise<T> {
 		let begun: Promise<T> | undefined;
 		this.#calm = (async () => {
@@ -141,7 +150,7 @@ class Run {
 		return begun!;
 	}
 
-	/** Ends the clients. @returns what they have written down */
+	/** Stops the clients and returns their histories. */
 	async histories(): Promise<ReadonlyMap<string, readonly Operation[]>> {
 		return new Map(
 			await Promise.all(
@@ -160,30 +169,30 @@ const lookFrom = async (host: Host): Promise<Tree> =>
 		await host.run(['node', checkerClientPath, 'look', ROOT], {timeoutMs: COMMAND_LIMIT_MS}),
 	) as Tree;
 
-/** The end of what hekafsd has logged, without its debug lines, and of what the self-heal daemon has complained of. */
+/** Returns the last hekafsd log lines, without debug output, and the last warnings of the self-heal daemon. */
 const lastWordsOf = async (cluster: Cluster, host: Host): Promise<string> => {
 	const logged = cluster.outputOf(host).match(/^\S+ hekafsd: .*/gm) ?? [];
 	const {stdout} = await host.exec(['sh', '-c', SELF_HEAL_COMPLAINTS]);
 	return [`${host.name}:`, ...logged.slice(-LINES_SHOWN), stdout].join('\n');
 };
 
-/** @throws with what the nodes know and have logged: their files are gone by the time that somebody reads it */
+/** Waits until a host is healthy. The error includes status and logs, because the hosts are destroyed afterwards. */
 const untilHealthy = async (cluster: Cluster, host: Host): Promise<void> => {
 	await untilSentinel(host, 'healthy', true, SETTLE_LIMIT_MS).catch(async (cause: unknown) => {
 		const said = await Promise.all(cluster.lab.hosts.map(async each => lastWordsOf(cluster, each)));
 		const status = (await host.hfs(['status'])).stdout;
-		throw new Error([`${host.name} does not get healthy:`, status, ...said].join('\n'), {cause});
+		throw new Error([`${host.name} did not become healthy:`, status, ...said].join('\n'), {cause});
 	});
 };
 
 const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked> => {
 	const {hosts} = cluster.lab;
 	await hosts[0]!.run(['mkdir', ...DIRECTORIES.map(name => `${ROOT}/${name}`)]);
-	// A node that loses its quorum before that would rightly know none of them.
+	// A node that lost quorum before mirroring the directories would legitimately return ENOENT for them.
 	const copied = DIRECTORIES.map(name => `/var/lib/hekafs/copy/tree/${name}`);
 	for (const host of hosts)
 		await waitFor(async () => (await host.exec(['stat', ...copied])).exitCode === 0, {
-			what: `the copy of ${host.name} has the directories`,
+			what: `the mirror of ${host.name} has the directories`,
 		});
 	const firstEpoch = await epochOf(hosts[0]!);
 	const run = new Run(cluster, options);
@@ -194,7 +203,7 @@ const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked
 		run.breakHosts(hosts.slice(2, 3), seed + 1),
 		run.changeSet(hosts[3]!, seed + 2),
 	]);
-	options.onEvent('nothing breaks any more');
+	options.onEvent('fault injection has ended');
 	for (const host of hosts)
 		for (const line of cluster.outputOf(host).match(MOUNT_LOST) ?? [])
 			options.onEvent(`${host.name}: ${line}`);
@@ -205,7 +214,7 @@ const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked
 	const trees = await Promise.all(hosts.map(lookFrom));
 	const wrong = [...violations(histories, trees[0]!)];
 	for (const [i, tree] of trees.entries())
-		if (!isDeepStrictEqual(tree, trees[0])) wrong.push(`${hosts[i]!.name} sees another tree than h1`);
+		if (!isDeepStrictEqual(tree, trees[0])) wrong.push(`${hosts[i]!.name} sees a different tree than h1`);
 	const changes = (await epochOf(hosts[0]!)) - firstEpoch;
 	const servers = await serversOf(hosts[0]!);
 	await cluster.untilIdentical(hosts.filter(({name}) => servers.includes(name)));
@@ -213,8 +222,8 @@ const checkOn = async (cluster: Cluster, options: CheckOptions): Promise<Checked
 };
 
 /**
- * Rejects when the cluster does not get healthy again.
- * @returns what was done, and what can't be true
+ * Starts a cluster and runs the history checker on it.
+ * @throws Error if the cluster does not become healthy again after the faults.
  */
 export const check = async (options: CheckOptions): Promise<Checked> => {
 	await using cluster = await Cluster.serving(NODES, SERVERS, {beforeStart: mountOwnDisk});

@@ -1,4 +1,4 @@
-/** What a run of the history checker has to say, for people. Pure. */
+/** Formats the result of a history checker run. Pure. */
 import {type Checked} from './run.ts';
 
 const counted = (counts: ReadonlyMap<string, number>): string =>
@@ -10,7 +10,7 @@ const countBy = (names: Iterable<string>): ReadonlyMap<string, number> => {
 	return counts;
 };
 
-/** Two lines: what was done, and what broke. */
+/** Returns two lines: the operation counts, and the fault counts with the outcome. */
 export const summaryOf = ({histories, faults, changes, settledMs, wrong}: Checked): string => {
 	const operations = [...histories.values()].flat();
 	const done = operations.filter(({result}) => result === 'done').length;

@@ -1,4 +1,4 @@
-/** Whether what clients were told and what is there in the end can be true of one filesystem. Pure. */
+/** Checks that the clients' histories and the final tree are consistent with a single filesystem. Pure. */
 import {type Action, nameOfNew, type Operation, type Tree} from './history.ts';
 
 export type Histories = ReadonlyMap<string, readonly Operation[]>;
@@ -6,7 +6,7 @@ export type Histories = ReadonlyMap<string, readonly Operation[]>;
 const of = (operations: readonly Operation[], action: Action): readonly Operation[] =>
 	operations.filter(operation => operation.action === action);
 
-/** Results by number, of one kind of operation of one node. */
+/** Returns the results of one node's operations of one kind, by number. */
 const resultsOf = (
 	histories: Histories,
 	node: string,
@@ -15,8 +15,8 @@ const resultsOf = (
 	new Map(of(histories.get(node) ?? [], action).map(({number, result}) => [number, result]));
 
 /**
- * No node reads what nobody wrote, what was refused, or what is older than what it has read or written before. A copy may be
- * older (README, "What it does not promise").
+ * A node must not read a value that was never written, was refused, or is older than one it has seen. Only mirror
+ * reads may be stale.
  */
 const wrongReads = (histories: Histories): string[] =>
 	[...histories].flatMap(([node, operations]) => {
@@ -32,7 +32,7 @@ const wrongReads = (histories: Histories): string[] =>
 				const what = `${node} read ${number} from the register of ${key}${action === 'copy' ? ' while writes were refused' : ''}`;
 				if (written === undefined) wrong.push(`${what}, which was never written`);
 				else if (written === 'refused') wrong.push(`${what}, which was refused`);
-				// What nobody was told of may be done at any later time.
+				// An unacknowledged write may take effect at any later time.
 				else if (number < before && written === 'done' && action === 'read')
 					wrong.push(`${what} after ${before}`);
 			}
@@ -56,15 +56,15 @@ const wrongRegisters = (histories: Histories, tree: Tree): string[] =>
 		];
 	});
 
-/** What was renamed has its former name no more. */
+/** After a successful rename, the old name must be gone. */
 const leftNames = (histories: Histories, tree: Tree): string[] =>
 	[...histories].flatMap(([node, operations]) =>
 		of(operations, 'set').at(-1)?.result === 'done' && tree.registers[nameOfNew(node)] !== undefined
-			? [`the register of ${node} was renamed, and has its former name, too`]
+			? [`the register of ${node} was renamed but still has its former name`]
 			: [],
 	);
 
-/** An exclusive name has one maker, and is there. */
+/** An exclusive name must be created by at most one node, and must then exist. */
 const wrongClaims = (histories: Histories, tree: Tree): string[] => {
 	const claims = new Map<string, Array<readonly [node: string, result: Operation['result']]>>();
 	for (const [node, operations] of histories)
@@ -76,16 +76,16 @@ const wrongClaims = (histories: Histories, tree: Tree): string[] => {
 		const content = tree.claims[key];
 		if (makers.length === 1 && content === undefined)
 			return [`the exclusive name ${key} of ${makers[0]!} is missing`];
-		// Every other one is a file, which names nobody.
+		// Every second claim is an empty file, which does not identify its creator.
 		if (content === undefined || content === '') return [];
 		const isOf = attempts.some(([node, result]) => node === content && result !== 'refused');
 		return isOf && (makers.length === 0 || makers[0] === content)
 			? []
-			: [`the exclusive name ${key} is ${content}'s, made by ${makers[0] ?? 'nobody'}`];
+			: [`the exclusive name ${key} is ${content}'s, made by ${makers[0] ?? 'no node'}`];
 	});
 };
 
-/** Each acknowledged line once, each unknown one at most once, nothing else. */
+/** A log must have each acknowledged line once, each unknown line at most once, and no other line. */
 const wrongLogs = (histories: Histories, tree: Tree): string[] =>
 	[...histories.keys()].flatMap(node => {
 		const results = resultsOf(histories, node, 'append');
@@ -97,7 +97,7 @@ const wrongLogs = (histories: Histories, tree: Tree): string[] =>
 			...lost.map(([number]) => `the acknowledged line ${number} of ${node} is lost`),
 			...[...counts].flatMap(([number, count]) => {
 				const result = results.get(number);
-				if (result === undefined) return [`the log of ${node} has a line ${number} that nobody wrote`];
+				if (result === undefined) return [`the log of ${node} has line ${number}, which was never written`];
 				if (result === 'refused') return [`the refused line ${number} of ${node} is there`];
 				return count === 1 ? [] : [`line ${number} of ${node} is there ${count} times`];
 			}),
@@ -120,10 +120,10 @@ const wrongFiles = (histories: Histories, tree: Tree): string[] =>
 		});
 	});
 
-/** A node's copy has a register once the node has read it so often, seconds apart. */
+/** After this many reads, seconds apart, a register must be in the node's mirror. */
 const READS_UNTIL_COPIED = 10;
 
-/** No node is told that something is absent which is always there: a script would take that for an empty configuration. */
+/** A path that always exists must never return ENOENT, because a script would take that for an empty configuration. */
 const wrongAbsences = (histories: Histories): string[] =>
 	[...histories].flatMap(([node, operations]) => {
 		const reads = new Map<string, number>();
@@ -138,9 +138,9 @@ const wrongAbsences = (histories: Histories): string[] =>
 	});
 
 /**
- * @param histories of each node, in the order in which it did things
- * @param tree what is there in the end
- * @returns what can't be, as sentences; empty: all is well
+ * Returns a description of each violation; empty if there is none.
+ * @param histories Each node's operations, in program order.
+ * @param tree The final content of the filesystem.
  */
 export const violations = (histories: Histories, tree: Tree): readonly string[] => [
 	...wrongReads(histories),

@@ -1,4 +1,4 @@
-/** What one node writes another node sees, within the second that a bare GlusterFS mount promises, whatever it has cached. */
+/** Cache coherence: a node sees another node's writes within the one second that a bare GlusterFS mount guarantees. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type ExecutionContext} from 'ava';
 import {config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
@@ -11,7 +11,7 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = [...LAB, 'gluster'] as const;
 const twoNodes = sharedCluster(2, 1);
 
-/** Waits until a look on the host shows it. It must not take longer than promised, with time for the looks of a busy machine. */
+/** Polls a command until its result matches, and asserts a time limit that allows for slow polls on a busy machine. */
 const untilSeen = async (
 	t: ExecutionContext,
 	host: Host,
@@ -25,14 +25,14 @@ const untilSeen = async (
 		intervalMs: 20,
 		what: `${host.name} sees ${what}`,
 	});
-	const took = `${what}: ${Math.round(performance.now() - startMs)} ms; a look takes ${Math.round(lookMs)} ms`;
+	const took = `${what}: ${Math.round(performance.now() - startMs)} ms; one poll takes ${Math.round(lookMs)} ms`;
 	t.log(took);
 	t.true(performance.now() - startMs < 5000 + 10 * lookMs, took);
 };
 
 nativeTest(
 	NEEDS,
-	'changes in place, replacements, new and removed names reach a node that has them cached',
+	'in-place writes, replacements, creates and unlinks reach a node that has the file cached',
 	async t => {
 		const cluster = await twoNodes(t);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
@@ -52,13 +52,13 @@ nativeTest(
 			t.regex(
 				await h1.readFile(grown),
 				/^((short|longer \d)\n)?$/,
-				'one state, not the new one in the old length',
+				'never the new content with the old length',
 			);
 		}
 		const file = `${ROOT}/shared`;
 		await h1.writeFile(file, 'one\n');
 		t.is(await h1.readFile(file), 'one\n');
-		// The same size, in place: only the time stamp tells.
+		// Same size and same inode, so only the timestamp reveals the change.
 		for (const text of ['two\n', 'six\n']) {
 			await h2.writeFile(file, text);
 			await sees(file, text, `${text.trim()} written in place`);
@@ -75,10 +75,13 @@ nativeTest(
 	},
 );
 
-/** The kernel keeps pages and listings beyond an open only of what has been left alone for so long (kept-pages.ts). */
+/** The kernel caches pages and listings across opens only for files that have been unchanged for this long. */
 const UNTIL_KEPT_MS = 11_000;
 
-/** A file that was opened from memory (ADR-0045) is read to its end when another node removes it, also when the kernel has dropped its pages. */
+/**
+ * A file opened from memory (ADR-0045) stays readable after another node removes it, even if the kernel has dropped
+ * its pages.
+ */
 const holdsWhatIsRemoved = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
 	const file = `${ROOT}/e/held`;
 	for (let i = 0; i < 3; i++) t.is(await h1.readFile(file), 'held\n');
@@ -97,49 +100,45 @@ const holdsWhatIsRemoved = async (t: ExecutionContext, h1: Host, h2: Host): Prom
 	t.regex((await reading).stdout, /held\n$/);
 };
 
-nativeTest(
-	NEEDS,
-	'what a node has kept for long is dropped when another node changes it, by read, stat and listing alike',
-	async t => {
-		const cluster = await twoNodes(t);
-		const [h1, h2] = [cluster.host(1), cluster.host(2)];
-		await h2.shell(
-			`mkdir ${ROOT}/d ${ROOT}/e && echo one > ${ROOT}/d/f && touch ${ROOT}/d/gone && echo held > ${ROOT}/e/held`,
-		);
-		await delay(UNTIL_KEPT_MS);
-		const looks: readonly [string, string, RegExp, RegExp][] = [
-			['read', `cat ${ROOT}/d/f`, /one/, /two/],
-			['listing', `ls ${ROOT}/d`, /gone/, /^f\nnew\n$/],
-			['stat', `stat -c %a ${ROOT}/d/f`, /644/, /600/],
-			['absent name', `ls ${ROOT}/d/new`, /^$/, /new/],
-			['removed name', `ls ${ROOT}/d/gone`, /gone/, /^$/],
-		];
-		// Twice, so that the second time comes from what was kept.
-		for (let i = 0; i < 2; i++)
-			for (const [what, command, before] of looks)
-				t.regex((await h1.exec(['sh', '-c', command])).stdout, before, what);
-		await holdsWhatIsRemoved(t, h1, h2);
-		await h2.shell(`cd ${ROOT}/d && printf 'two\\n' 1<> f && chmod 600 f && rm gone && touch new`);
+nativeTest(NEEDS, 'a remote change invalidates long-cached content, attributes and listings', async t => {
+	const cluster = await twoNodes(t);
+	const [h1, h2] = [cluster.host(1), cluster.host(2)];
+	await h2.shell(
+		`mkdir ${ROOT}/d ${ROOT}/e && echo one > ${ROOT}/d/f && touch ${ROOT}/d/gone && echo held > ${ROOT}/e/held`,
+	);
+	await delay(UNTIL_KEPT_MS);
+	const looks: readonly [string, string, RegExp, RegExp][] = [
+		['read', `cat ${ROOT}/d/f`, /one/, /two/],
+		['listing', `ls ${ROOT}/d`, /gone/, /^f\nnew\n$/],
+		['stat', `stat -c %a ${ROOT}/d/f`, /644/, /600/],
+		['absent name', `ls ${ROOT}/d/new`, /^$/, /new/],
+		['removed name', `ls ${ROOT}/d/gone`, /gone/, /^$/],
+	];
+	// The second pass is served from the cache.
+	for (let i = 0; i < 2; i++)
+		for (const [what, command, before] of looks)
+			t.regex((await h1.exec(['sh', '-c', command])).stdout, before, what);
+	await holdsWhatIsRemoved(t, h1, h2);
+	await h2.shell(`cd ${ROOT}/d && printf 'two\\n' 1<> f && chmod 600 f && rm gone && touch new`);
+	for (const [what, command, , after] of looks)
+		await untilSeen(t, h1, ['sh', '-c', command], ({stdout}) => after.test(stdout), `the ${what}`);
+	// Once the change is visible, the old state must not reappear.
+	for (const end = performance.now() + 2000; performance.now() < end;)
 		for (const [what, command, , after] of looks)
-			await untilSeen(t, h1, ['sh', '-c', command], ({stdout}) => after.test(stdout), `the ${what}`);
-		// Once seen, never again as it was.
-		for (const end = performance.now() + 2000; performance.now() < end;)
-			for (const [what, command, , after] of looks)
-				t.regex((await h1.exec(['sh', '-c', command])).stdout, after, what);
-	},
-);
+			t.regex((await h1.exec(['sh', '-c', command])).stdout, after, what);
+});
 
-nativeTest(NEEDS, 'a record changed in place is seen by the control plane of every node', async t => {
+nativeTest(NEEDS, 'the control plane of every node notices an in-place change of the set record', async t => {
 	const cluster = await twoNodes(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await h2.writeFile('/run/by-hand.vol', await config(h2, 'volfile'));
 	await h2.shell('mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m');
 	const record = '/mnt/m/.hekafs/set';
 	await waitFor(async () => (await h2.exec(['cat', record])).exitCode === 0, {
-		what: 'the mount by hand',
+		what: 'the manual mount works',
 	});
 	const right = await h2.readFile(record);
-	// The same size, so that only the time stamp tells.
+	// Same size, so only the timestamp reveals the change.
 	const wrong = right.replace('1', '9');
 	t.not(wrong, right);
 	await h2.writeFile(record, wrong);

@@ -1,4 +1,4 @@
-/** What a node remembers of names ends when the servers say otherwise: who is told so finds it so. */
+/** A node invalidates its cached dentries when a reply from the servers contradicts them. */
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {checkContradictions, checkDirectories, type Node} from '../support/races.ts';
@@ -6,7 +6,7 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 
 const ROUNDS = 30;
 
-/** The host's tree as a process on the machine reaches it, which so can be on two hosts at a time. */
+/** Addresses a host's tree from the machine, so that one process can use two hosts at once. */
 const fromOutside = ({namespaces}: Host, path: string): Node => ({
 	prefix: [],
 	directory: `/proc/${namespaces.initPid}/root${path}`,
@@ -14,7 +14,7 @@ const fromOutside = ({namespaces}: Host, path: string): Node => ({
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'names that another node changes: errno, what is seen next, and the servers agree',
+	'operations on names that another node has changed behave as on a local filesystem',
 	async t => {
 		await using cluster = await Cluster.serving(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

@@ -1,4 +1,4 @@
-/** The server set changes under load: no operation fails, nothing is lost. */
+/** Changes the server set under write load and checks that no operation fails and no write is lost. */
 import {Cluster, config, hurrying, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {WRITER_LIMIT_MS, writerPath} from '../support/programs.ts';
@@ -8,9 +8,9 @@ import {type WriterReport} from '../support/writer.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const STOP_FILE = '/run/stop-writing';
-/** On a busy machine a change may take longer than writes wait by default. */
+/** On a busy machine a change may take longer than the default `--write-wait`. */
 const PATIENT = {HEKAFS_WRITE_WAIT: '60', HEKAFS_WRITE_DEADLINE: '90'};
-/** So long they wait by default. */
+/** The default `--write-wait`. */
 const WRITE_WAIT_MS = 8000;
 
 const write = async (host: Host): Promise<WriterReport> => {
@@ -21,7 +21,7 @@ const write = async (host: Host): Promise<WriterReport> => {
 	return JSON.parse(result.stdout) as WriterReport;
 };
 
-/** Why an operation was refused: what hekafsd decided, with the time. */
+/** Returns the log lines that explain why an operation was refused. */
 const decisionsOf = (cluster: Cluster, host: Host): string =>
 	cluster
 		.daemon(host)
@@ -32,7 +32,7 @@ const decisionsOf = (cluster: Cluster, host: Host): string =>
 
 nativeTest(
 	NEEDS,
-	'1, 2, 3, 4, 3 servers with writers on three nodes: nothing fails, nothing is lost, bricks are identical',
+	'growing from 1 to 4 servers and back to 3 under load fails no write, loses none and leaves identical bricks',
 	async t => {
 		await using cluster = await Cluster.up(4, {env: PATIENT});
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];

@@ -1,4 +1,4 @@
-/** What answers while the private mount, or every server, stands still; how quickly is measured. */
+/** Measures how quickly hekafsd and the sentinels respond while the private mount or every server hangs. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -7,21 +7,21 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-/** The process of the host whose command line has that text. */
+/** Returns the PID of the host's first process whose command line contains the text. */
 const pidOf = (host: Host, text: string): number => {
 	const [found] = host.processes(text);
 	if (found === undefined) throw new Error(`${host.name} runs no ${text}`);
 	return found.pid;
 };
 
-nativeTest(NEEDS, 'hekafsd and ps answer while glusterfs is stopped', async t => {
+nativeTest(NEEDS, 'hekafsd and ps respond while glusterfs is stopped', async t => {
 	await using cluster = await Cluster.serving(1);
 	const h1 = cluster.host(1);
 	const holder = await h1.spawn(['sh', '-c', `exec 3>${ROOT}/held; echo held >&3; sleep 60`]);
 	await waitFor(async () => (await h1.shell(`cat ${ROOT}/held || true`)) === 'held\n', {
 		what: 'the file is open',
 	});
-	/** The longest answers of so long, in ms, the start of the programs included. */
+	/** Polls for `ms` and returns the slowest response of each command in milliseconds, including process startup. */
 	const longestIn = async (ms: number): Promise<{status: number; ps: number}> => {
 		const longest = {status: 0, ps: 0};
 		for (const untilMs = performance.now() + ms; performance.now() < untilMs;) {
@@ -38,42 +38,42 @@ nativeTest(NEEDS, 'hekafsd and ps answer while glusterfs is stopped', async t =>
 		return longest;
 	};
 	const calm = await longestIn(1000);
-	// By its number out here: to look for it again might hang.
+	// Remembers the machine's PID, because listing processes again might hang.
 	const [client] = h1.processes('--process-name fuse');
 	process.kill(client!.outsidePid, 'SIGSTOP');
-	// hekafsd starts several programs in this time, an admin's validator among them.
+	// hekafsd starts several subprocesses in this period, including a validator.
 	await h1.shell(
 		`mkdir -p /etc/hekafs.d && echo "export const paths = ['*.conf']; export default () => true" >/etc/hekafs.d/any.js`,
 	);
 	const longest = await longestIn(12_000);
 	process.kill(client!.outsidePid, 'SIGCONT');
 	t.is(h1.processes('/etc/hekafs.d/any.js').length, 1, 'the validator runs');
-	t.log(longest, 'calm:', calm);
+	t.log(longest, 'baseline:', calm);
 	for (const what of ['status', 'ps'] as const)
-		t.true(longest[what] < 3000 + 3 * calm[what], `${what}: ${longest[what]} ms, calm ${calm[what]} ms`);
+		t.true(longest[what] < 3000 + 3 * calm[what], `${what}: ${longest[what]} ms, baseline ${calm[what]} ms`);
 	holder.signal('SIGTERM');
 	await untilSentinel(h1, 'writable', true);
 });
 
 nativeTest(
 	NEEDS,
-	'a sentinel answers at once while glusterfs is stopped and while all servers are down',
+	'sentinels respond at once while glusterfs is stopped and while all servers are down',
 	async t => {
 		await using cluster = await Cluster.serving(1);
 		const h1 = cluster.host(1);
-		/** Milliseconds of 300 stats of a sentinel by one process, sorted. */
+		/** Returns the sorted latencies of 300 stat calls on a sentinel, in milliseconds. */
 		const latencies = async (): Promise<number[]> => {
 			const script = `const fs = require('fs'); const out = []; for (let i = 0; i < 300; i++) { const s = process.hrtime.bigint(); fs.statSync('${SENTINELS}/status'); out.push(Number(process.hrtime.bigint() - s) / 1e6); } console.log(JSON.stringify(out.sort((a, b) => a - b)))`;
 			return JSON.parse(await h1.run(['node', '-e', script])) as number[];
 		};
 		const p99 = (sorted: readonly number[]): number => sorted[Math.floor(sorted.length * 0.99)]!;
 		const calm = p99(await latencies());
-		// A look that waits for what hangs takes seconds.
+		// A stat that blocked on the hung mount would take seconds.
 		const limit = 100 + 10 * calm;
-		t.log(`nothing hangs: p99 ${calm.toFixed(3)} ms`);
+		t.log(`baseline: p99 ${calm.toFixed(3)} ms`);
 		const client = pidOf(h1, '--process-name fuse');
 		h1.stop(client);
-		// Users wait for the mount meanwhile.
+		// Clients block on the mount in the meantime.
 		const hung = await Promise.all(
 			Array.from({length: 8}, async (_, i) => h1.spawn(['touch', `${ROOT}/hung-${i}`])),
 		);

@@ -1,13 +1,16 @@
-/** In a large cluster idle nodes follow a change of the server set one after the other, or when they are used (docs/adr/0082). */
+/**
+ * In a large cluster, idle nodes follow a change of the server set after a staggered delay, or on first use
+ * (docs/adr/0082).
+ */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** The smallest cluster in which nodes take turns. */
+/** The smallest cluster in which idle nodes defer. */
 const NODES = 9;
-/** A node is idle after 11 s without a request, which it sees within 2.5 s. To ask it would be a request. */
+/** A node is idle after 11 s without a request, and notices within 2.5 s. Polling it would count as a request. */
 const IDLE_MS = 15_000;
 const HOOK = `umask 022; mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d/hooks.d &&
 printf '#!/bin/sh\\n# hekafs-paths: file\\ntouch /run/hooked\\n' >hook && chmod 755 hook`;
@@ -15,7 +18,7 @@ const FOLLOWED = /in use, epoch 2$/m;
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
-	'idle nodes follow late, and their first user does not notice',
+	'idle nodes defer a server set change, invisibly to their next client',
 	async t => {
 		await using cluster = await Cluster.serving(NODES, 1, {glusterd: 'stand-in', env: {DEBUG: ''}});
 		const {hosts} = cluster.lab;
@@ -38,7 +41,7 @@ nativeTest(
 			await server!.shell(`echo old >${ROOT}/file`);
 			return watcher.output().includes('MODIFY') && (await hooked!.shell('ls /run')).includes('hooked');
 		};
-		await waitFor(areListening, {intervalMs: 500, what: 'the watcher and the hook hear of a change'});
+		await waitFor(areListening, {intervalMs: 500, what: 'the watcher and the hook receive a change'});
 		await delay(IDLE_MS);
 		const joined = config(joining!, 'serve');
 		await cluster.daemon(server!).waitForOutput(FOLLOWED);

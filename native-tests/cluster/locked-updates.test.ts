@@ -1,4 +1,4 @@
-/** Read, change, write under a lock on several nodes at once: nobody's change may be lost. */
+/** Concurrent read-modify-write under a lock on several nodes must not lose an update. */
 import {type ExecutionContext} from 'ava';
 import {LOCKED_UPDATE} from '../../src/cli/manual/pages.ts';
 import {Cluster, ROOT} from '../support/cluster.ts';
@@ -9,18 +9,18 @@ import {waitFor} from '../support/wait-for.ts';
 
 const IN_PLACE = 'n=$(cat counter); echo $((n + 1)) >counter';
 const REPLACED = 'n=$(cat counter); echo $((n + 1)) >.counter.$$ && mv .counter.$$ counter';
-/** How it is locked, what is done, and how often; who polls for a lock keeps the holder from its work. */
+/** Locking methods with their update command and number of rounds. Polling for a lock slows down its holder. */
 const WAYS = {
 	'flock, in place': {rounds: 8, change: `flock lock sh -c '${IN_PLACE}'`},
 	'flock, replaced': {rounds: 8, change: `flock lock sh -c '${REPLACED}'`},
 	'mkdir, in place': {
-		// A lock that nobody holds came once in some hundred rounds without ADR-0051.
+		// Without ADR-0051, an orphaned lock appeared once in several hundred rounds.
 		rounds: 40,
 		change: `until mkdir held 2>/dev/null; do sleep 0.1; done; sh -c '${IN_PLACE}' && rmdir held`,
 	},
 } as const;
 
-/** What the documents show for this, as it stands there; it adds one to the tenant's `uid`. */
+/** The locked update exactly as the documents show it. It increments the tenant's `uid`. */
 const SHOWN = {
 	'docs/TOUR.md': () =>
 		commandsOf('docs/TOUR.md')
@@ -30,7 +30,7 @@ const SHOWN = {
 };
 const SHOWN_ROUNDS = 5;
 
-/** Reads a file, and once more under a lock when it is told to, through the same descriptor. */
+/** Reads a file, waits for /run/go, then reads it again under a lock through the same descriptor. */
 const READING = `
 use Fcntl ':flock';
 open(my $file, '<', $ARGV[0]) or die $!;
@@ -43,18 +43,21 @@ sysread($file, my $second, 99);
 print $first, $second;
 `;
 
-/** The reader's clock is ahead of the writer's: GlusterFS keeps the later mtime, so it does not tell the reader's kernel of the change. */
+/**
+ * The reader's clock is ahead of the writer's. GlusterFS keeps the later mtime, so the mtime does not reveal the
+ * change to the reader.
+ */
 const readsThroughOpenFile = async (t: ExecutionContext, h1: Host, h2: Host): Promise<void> => {
 	const file = `${ROOT}/locked/open`;
 	await h1.shell(`echo one >${file} && touch -d '+30 seconds' ${file}`);
 	const reading = h1.exec(['perl', '-e', READING, file]);
-	await waitFor(async () => h1.exists('/run/begun'), {what: 'it has read the file'});
+	await waitFor(async () => h1.exists('/run/begun'), {what: 'the reader has read the file'});
 	await h2.shell(`flock ${file} sh -c 'printf "two\\n" 1<>${file}'`);
 	await h1.writeFile('/run/go', '');
 	t.is((await reading).stdout, 'one\ntwo\n');
 };
 
-nativeTest([...LAB, 'gluster'], 'who holds a lock reads what the holder before wrote', async t => {
+nativeTest([...LAB, 'gluster'], 'a lock holder reads what the previous holder wrote', async t => {
 	await using cluster = await Cluster.serving(3, 2);
 	const hosts = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const shell = async (line: string): Promise<string[]> =>
@@ -72,7 +75,7 @@ nativeTest([...LAB, 'gluster'], 'who holds a lock reads what the holder before w
 	await readsThroughOpenFile(t, hosts[0]!, hosts[1]!);
 	for (const [where, commands] of Object.entries(SHOWN)) {
 		const [command, ...others] = commands();
-		t.deepEqual(others, [], `${where} has one command that adds one under a lock`);
+		t.deepEqual(others, [], `${where} has exactly one locked increment`);
 		await hosts[0]!.shell(`echo 0 >${ROOT}/tenants/acme/uid`);
 		await shell(`for i in $(seq ${SHOWN_ROUNDS}); do ${command!} || exit 1; done`);
 		t.deepEqual(

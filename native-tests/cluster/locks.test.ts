@@ -1,4 +1,6 @@
-/** Locks while servers are restarted and nodes are cut off: one holder, or the old one is told. */
+/**
+ * File locks across server restarts and partitions: a lock has one holder, and a holder that loses it gets an error.
+ */
 import {type ExecutionContext} from 'ava';
 import {type ClusterLocks} from '../../src/http/lock-holders.ts';
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
@@ -13,10 +15,10 @@ const NEEDS = [...LAB, 'gluster'] as const;
 const KINDS = ['fcntl', 'fcntl-range', 'fcntl-shared', 'flock', 'flock-shared'];
 const twoServers = sharedCluster(3, 2);
 const threeServers = sharedCluster(3);
-/** Each test has one of its own; this is the number of the last. */
+/** Number of the current test's directory. */
 let directories = 0;
 
-/** Of which kinds a program has said something. */
+/** Returns the lock kinds for which a locks.py process has printed a line. */
 const saidBy = (program: HostProcess): readonly string[] =>
 	[
 		...new Set(
@@ -33,14 +35,14 @@ const untilAll = async (program: HostProcess, what: string): Promise<void> => {
 	});
 };
 
-/** The holder may be told a moment before the log. */
+/** Waits for the log line about the lost lock. The holder may get its error slightly earlier. */
 const untilLogged = async (cluster: Cluster, host: Host): Promise<void> => {
 	const isLogged = (): boolean =>
 		cluster.outputOf(host).includes(`a lock of locks-${directories}/flock is lost`);
 	await waitFor(isLogged, {what: 'the log says that the lock is lost'});
 };
 
-/** That nothing was written under a lock after somebody else had it. */
+/** Asserts that the holder made no successful write after the contender got the lock. */
 const checkNotBoth = (t: ExecutionContext, holder: HostProcess, rival: HostProcess): void => {
 	const firstTime = (program: HostProcess, kind: string): number =>
 		Number(new RegExp(`^${kind} \\w+ (\\S+)$`, 'm').exec(program.output())?.[1] ?? Infinity);
@@ -51,7 +53,10 @@ const checkNotBoth = (t: ExecutionContext, holder: HostProcess, rival: HostProce
 		);
 };
 
-/** Makes a directory for one test. @returns a function that starts locks.py in it, which is killed when the test ends */
+/**
+ * Creates a directory for one test. Returns a function that starts locks.py in it; the process is killed when the test
+ * ends.
+ */
 const starterFor = async (t: ExecutionContext, maker: Host) => {
 	const directory = `${ROOT}/locks-${++directories}`;
 	await maker.run(['mkdir', directory]);
@@ -63,16 +68,22 @@ const starterFor = async (t: ExecutionContext, maker: Host) => {
 	};
 };
 
-/** As an upgrade does: the next server's turn comes when the one before says that all is well. */
+/**
+ * Restarts a brick as a rolling upgrade does: only from a healthy state, and waits until the node is healthy again.
+ */
 const restartBrick = async (host: Host): Promise<void> => {
-	// It may still be away after the restart of the server before: then it could come back before this one's end is noticed.
+	// If the node were still degraded by the previous restart, that could be mistaken for this one.
 	await untilSentinel(host, 'healthy', true);
 	host.kill(host.processes('--process-name brick')[0]!.pid);
 	await untilSentinel(host, 'healthy', false);
 	await untilSentinel(host, 'healthy', true);
 };
 
-/** @param when after what. @param log of the holder's hekafsd: as far as it can be told, why a lock is lost stands there */
+/**
+ * Asserts that the holder lost no lock and that no other process got one.
+ * @param when Describes the preceding event, for the assertion message.
+ * @param log Output of the holder's hekafsd, which may explain a lost lock.
+ */
 const checkSilent = (
 	t: ExecutionContext,
 	when: string,
@@ -102,7 +113,7 @@ const keepsLocks = async (
 	for (const other of waiting) t.is(await other.exited, 0, other.output());
 };
 
-nativeTest(NEEDS, 'the only server is restarted: the holder is told', async t => {
+nativeTest(NEEDS, 'restarting the only server reports lost locks to the holder', async t => {
 	await using cluster = await Cluster.serving(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const start = await starterFor(t, h1);
@@ -114,7 +125,7 @@ nativeTest(NEEDS, 'the only server is restarted: the holder is told', async t =>
 	checkNotBoth(t, holder, rival);
 });
 
-nativeTest(NEEDS, 'the server set is changed: locks are kept', async t => {
+nativeTest(NEEDS, 'locks survive changes of the server set', async t => {
 	await using cluster = await Cluster.serving(4, 1);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 	const start = await starterFor(t, h1);
@@ -134,7 +145,7 @@ nativeTest(NEEDS, 'the server set is changed: locks are kept', async t => {
 
 nativeTest(
 	NEEDS,
-	'a node that follows a change of the server set too late has lost its locks, and is told',
+	'a node that follows a server set change too late reports lost locks to the holder',
 	async t => {
 		await using cluster = await Cluster.serving(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -155,7 +166,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'a node that was cut off before a change of the server set, and follows in time, has lost its locks, and is told',
+	'a node that was partitioned before a server set change reports lost locks, even if it follows in time',
 	async t => {
 		await using cluster = await Cluster.serving(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -167,7 +178,7 @@ nativeTest(
 		rival.signal('SIGKILL');
 		t.is(await rival.exited, null);
 		const serving = config(h2, 'serve');
-		// Not later: then the file is gone that has locks kept.
+		// Any later, and the file that marks the lock grace period would be gone.
 		const follows = (): boolean => cluster.outputOf(h1).includes('in use, epoch 2');
 		await Promise.race([serving, waitFor(follows, {what: 'the first node follows'})]);
 		await h3.healNet();
@@ -178,7 +189,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'hfs_config locks lists holders and waiters of all nodes, and names a node that is silent',
+	'hfs_config locks lists holders and waiters of all nodes, and names an unresponsive node',
 	async t => {
 		const cluster = await twoServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -234,7 +245,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'two servers are restarted one after the other: locks are kept', async t => {
+nativeTest(NEEDS, 'locks survive a rolling restart of two servers', async t => {
 	const cluster = await twoServers(t);
 	// The third node had not joined yet when the second began to serve.
 	const held = await cluster.host(1).shell('cd /var/lib/hekafs/bricks/*/.hekafs && ls -d keep-loc* || true');
@@ -248,7 +259,7 @@ nativeTest(NEEDS, 'two servers are restarted one after the other: locks are kept
 
 nativeTest(
 	NEEDS,
-	'the second of two servers is off and the first is restarted: the holder is told',
+	'restarting the first of two servers while the second is down reports lost locks to the holder',
 	async t => {
 		const cluster = await twoServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -264,7 +275,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a node that was cut off has lost its locks, and is told', async t => {
+nativeTest(NEEDS, 'a partitioned node reports lost locks to the holder', async t => {
 	const cluster = await threeServers(t);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const start = await starterFor(t, h1);
@@ -279,7 +290,7 @@ nativeTest(NEEDS, 'a node that was cut off has lost its locks, and is told', asy
 	await untilLogged(cluster, h1);
 });
 
-nativeTest(NEEDS, 'three servers are restarted one after the other: locks are kept', async t => {
+nativeTest(NEEDS, 'locks survive a rolling restart of three servers', async t => {
 	const cluster = await threeServers(t);
 	await keepsLocks(
 		t,

@@ -1,4 +1,4 @@
-/** A server that dies or falls silent: scripts on the other nodes pause at most, and nothing is lost. */
+/** When a server dies or is partitioned, writers on the other nodes at most pause, and no write is lost. */
 import {type ExecutionContext} from 'ava';
 import {type Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -11,13 +11,13 @@ import {type WriterReport} from '../support/writer.ts';
 const NEEDS = [...LAB, 'gluster'] as const;
 const threeServers = sharedCluster(3);
 /**
- * GlusterFS fails an operation that is in flight at the moment when a brick's connection breaks, now and then. What was not
- * done is done then; of a name made exclusively that is there it can't be told whose it is: EIO. Everything after it has to
- * work.
+ * GlusterFS occasionally fails an operation that is in flight when a brick's connection breaks. The overlay retries it
+ * if it had no effect, but cannot tell which client created an existing exclusive name, and returns EIO. All later
+ * operations must succeed.
  */
 const inFlight = /^(append|mkdir) EIO /;
 const IN_FLIGHT_MAX = 1;
-/** Three seconds until the kernel gives the connection up (ADR-0015); GlusterFS alone needs four to eight, and more. */
+/** The kernel drops the connection after three seconds (ADR-0015). GlusterFS alone needs four to eight, or more. */
 const CUT_PAUSE_MAX_MS = 6000;
 const MOUNT_KILLS = 3;
 const STOP_FILE = '/run/stop-writing';
@@ -28,7 +28,7 @@ const untilWriting = async (host: Host): Promise<void> => {
 	});
 };
 
-/** Writers on `hosts` while `fault` happens and is undone; then everything is healthy, whole and the same everywhere. */
+/** Runs writers on `hosts` while `fault` is injected and undone, then waits for healthy nodes and identical bricks. */
 const underFault = async (
 	t: ExecutionContext,
 	cluster: Cluster,
@@ -65,7 +65,7 @@ const underFault = async (
 
 nativeTest(
 	NEEDS,
-	'killed bricks, self-heal daemons and mounts: writers on all nodes go on, they come back by themselves',
+	'killed bricks, self-heal daemons and mounts restart automatically while writers continue',
 	async t => {
 		const cluster = await threeServers(t);
 		const {hosts} = cluster.lab;
@@ -79,15 +79,15 @@ nativeTest(
 		const killed = selfHeal()!;
 		victim.kill(killed);
 		await waitFor(async () => Promise.resolve(![undefined, killed].includes(selfHeal())), {
-			what: 'another self-heal daemon runs',
+			what: 'a new self-heal daemon runs',
 		});
-		// The writers' own: the kernel cuts off what is under way in it.
+		// Kills the private mount that a writer uses, so the kernel aborts its requests in flight.
 		await underFault(t, cluster, hosts, async () => {
 			for (let i = 0; i < MOUNT_KILLS; i++) {
 				const {generation} = (await statusOf(victim)).gate;
 				victim.kill(victim.processes('--process-name fuse')[0]!.pid);
 				await waitFor(async () => (await statusOf(victim)).gate.generation > generation, {
-					what: 'another mount is in use',
+					what: 'a new private mount is in use',
 				});
 			}
 		});
@@ -96,7 +96,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'a server cut off without a word: writers elsewhere pause, nothing fails; it catches up',
+	'a partitioned server only pauses writers on other nodes, and catches up afterwards',
 	async t => {
 		const cluster = await threeServers(t);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -104,7 +104,7 @@ nativeTest(
 			await h3.partition();
 			await untilSentinel(h1, 'degraded', true);
 			await untilSentinel(h2, 'degraded', true);
-			// Alone, without quorum, it refuses.
+			// The isolated node has no quorum and refuses writes.
 			await untilSentinel(h3, 'writable', false);
 			t.not((await h3.exec(['touch', `${ROOT}/alone`])).exitCode, 0);
 			await h3.healNet();

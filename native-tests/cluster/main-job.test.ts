@@ -1,4 +1,7 @@
-/** The main job on three hosts with real glusterds: serve, init, read everywhere, a killed server, tampered markers, retire, volfile. */
+/**
+ * The main use case on three hosts with real glusterds: serve, init, read, a killed server, tampered markers, retire,
+ * volfile.
+ */
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {Cluster, config, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
@@ -6,145 +9,150 @@ import {hfsConfigPath} from '../support/programs.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-nativeTest(NEEDS, 'three servers: serve, init, read everywhere; kill, tamper, retire, volfile', async t => {
-	await using cluster = await Cluster.up(3);
-	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+nativeTest(
+	NEEDS,
+	'three servers replicate writes, survive a killed brick, detect tampered markers and can be retired',
+	async t => {
+		await using cluster = await Cluster.up(3);
+		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 
-	// Sentinels exist before anything is mounted below; nothing pretends that the configuration is empty.
-	t.false(await h1.exists(`${SENTINELS}/healthy`));
-	await waitFor(async () => /^no-filesystem\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
-		what: 'the reason says that there is no filesystem',
-	});
-	t.regex((await h1.exec(['touch', `${ROOT}/x`])).stderr, /not connected/);
-	t.regex((await h1.exec(['ls', ROOT])).stderr, /not connected/);
-	t.is((await h1.hfs(['status'])).exitCode, 4);
+		// Sentinels exist before a backing is mounted, and the configuration never appears to be empty.
+		t.false(await h1.exists(`${SENTINELS}/healthy`));
+		await waitFor(async () => /^no-filesystem\t/m.test(await h1.readFile(`${SENTINELS}/reason`)), {
+			what: 'the reason says that there is no filesystem',
+		});
+		t.regex((await h1.exec(['touch', `${ROOT}/x`])).stderr, /not connected/);
+		t.regex((await h1.exec(['ls', ROOT])).stderr, /not connected/);
+		t.is((await h1.hfs(['status'])).exitCode, 4);
 
-	await cluster.bootstrap();
-	await untilSentinel(h1, 'healthy', true);
-	await config(h2, 'serve');
-	await config(h3, 'serve');
-	await config(h1, 'init');
-	for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-	t.is((await statusOf(h2)).set?.epoch, 3);
+		await cluster.bootstrap();
+		await untilSentinel(h1, 'healthy', true);
+		await config(h2, 'serve');
+		await config(h3, 'serve');
+		await config(h1, 'init');
+		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
+		t.is((await statusOf(h2)).set?.epoch, 3);
 
-	// A second init is refused and says what is there.
-	const again = await h2.hfs(['init']);
-	t.is(again.exitCode, 6);
-	t.regex(again.stderr, /populated/);
+		// A second init is refused with an explanation.
+		const again = await h2.hfs(['init']);
+		t.is(again.exitCode, 6);
+		t.regex(again.stderr, /populated/);
 
-	// What one node writes the others read.
-	await h1.writeFile(`${ROOT}/tenants/greeting`, 'hello from h1\n');
-	t.is(await h2.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
-	t.is(await h3.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
+		// Writes on one node are visible on the others.
+		await h1.writeFile(`${ROOT}/tenants/greeting`, 'hello from h1\n');
+		t.is(await h2.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
+		t.is(await h3.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
 
-	// One server killed: writes go on, degraded appears, the daemon starts the brick again, everything heals.
-	h3.kill(h3.processes('--process-name brick')[0]!.pid);
-	await untilSentinel(h1, 'degraded', true);
-	t.true(await h1.exists(`${SENTINELS}/writable`));
-	for (let i = 0; i < 20; i++) await h1.writeFile(`${ROOT}/tenants/while-down-${i}`, `written ${i}\n`);
-	for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
-	await cluster.untilIdentical([h1, h2, h3]);
-	t.is(await h3.readFile(`${ROOT}/tenants/while-down-7`), 'written 7\n');
+		// With one brick killed, writes continue and the cluster is degraded until hekafsd has restarted the brick and it is
+		// healed.
+		h3.kill(h3.processes('--process-name brick')[0]!.pid);
+		await untilSentinel(h1, 'degraded', true);
+		t.true(await h1.exists(`${SENTINELS}/writable`));
+		for (let i = 0; i < 20; i++) await h1.writeFile(`${ROOT}/tenants/while-down-${i}`, `written ${i}\n`);
+		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
+		await cluster.untilIdentical([h1, h2, h3]);
+		t.is(await h3.readFile(`${ROOT}/tenants/while-down-7`), 'written 7\n');
 
-	// The machinery's own files can't be reached through the overlay.
-	t.false(await h1.exists(`${SENTINELS}/markers`));
+		// Internal metadata is not reachable through the overlay.
+		t.false(await h1.exists(`${SENTINELS}/markers`));
 
-	// Tampered markers, through a private mount made with the printed volfile: it mounts by itself, too.
-	await h2.shell(
-		'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
-		[hfsConfigPath],
-	);
-	await waitFor(async () => (await h2.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
-		what: 'the printed volfile mounts the filesystem',
-	});
-	const victim = (await statusOf(h3)).node.uuid;
-	/** @returns how many ms it took until all nodes showed what was done on h2 */
-	const everywhere = async (line: string, writable: boolean): Promise<number> => {
-		const startMs = performance.now();
-		await h2.shell(line);
-		for (const host of [h1, h2, h3]) await untilSentinel(host, 'writable', writable);
-		return performance.now() - startMs;
-	};
-	const calmMs = await everywhere('true', true);
-	const tamper = async (change: string, restore: string, code: string, named: string): Promise<void> => {
-		const elapsedMs = await everywhere(change, false);
-		const took = `${elapsedMs.toFixed(0)} ms; the looks alone: ${calmMs.toFixed(0)} ms`;
-		t.log(`${code}: the gate is closed on all nodes after ${took}`);
-		t.true(elapsedMs < 4000 + 3 * calmMs, took);
-		for (const host of [h1, h2, h3]) {
-			t.regex(
-				(await host.exec(['sh', '-c', `echo x >> ${ROOT}/tenants/greeting`])).stderr,
-				/Read-only file system/,
-			);
-			// The shell makes a file before it fills it: a look in between finds an empty marker and says so first.
-			await waitFor(
-				async () => {
-					const reason = await host.readFile(`${SENTINELS}/reason`);
-					return reason.includes(code) && reason.includes(named);
-				},
-				{what: `the reason on ${host.name} names ${code}`},
-			);
-		}
-		await everywhere(restore, true);
-	};
-	const markers = '/mnt/m/.hekafs/markers';
-	await tamper(
-		`mv ${markers}/${victim} /run/marker`,
-		`cat /run/marker > ${markers}/${victim}`,
-		'marker-missing',
-		victim,
-	);
-	const foreign = '12345678-1234-4234-8234-123456789abc';
-	await tamper(
-		`sed s/${victim}/${foreign}/ ${markers}/${victim} > ${markers}/${foreign}`,
-		`rm ${markers}/${foreign}`,
-		'marker-foreign',
-		foreign,
-	);
-	await tamper(
-		`cp ${markers}/${victim} /run/marker && echo garbage > ${markers}/${victim}`,
-		`cat /run/marker > ${markers}/${victim}`,
-		'marker-invalid',
-		victim,
-	);
-	t.is(await h1.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
-	await h2.run(['umount', '-l', '/mnt/m']);
+		// Tampers with the markers through a manual mount, which also shows that the printed volfile works.
+		await h2.shell(
+			'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
+			[hfsConfigPath],
+		);
+		await waitFor(async () => (await h2.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
+			what: 'the printed volfile mounts the filesystem',
+		});
+		const victim = (await statusOf(h3)).node.uuid;
+		/** Runs a script on h2 and returns the milliseconds until `writable` has the expected state on all nodes. */
+		const everywhere = async (line: string, writable: boolean): Promise<number> => {
+			const startMs = performance.now();
+			await h2.shell(line);
+			for (const host of [h1, h2, h3]) await untilSentinel(host, 'writable', writable);
+			return performance.now() - startMs;
+		};
+		const calmMs = await everywhere('true', true);
+		const tamper = async (change: string, restore: string, code: string, named: string): Promise<void> => {
+			const elapsedMs = await everywhere(change, false);
+			const took = `${elapsedMs.toFixed(0)} ms; polling alone takes ${calmMs.toFixed(0)} ms`;
+			t.log(`${code}: the gate is closed on all nodes after ${took}`);
+			t.true(elapsedMs < 4000 + 3 * calmMs, took);
+			for (const host of [h1, h2, h3]) {
+				t.regex(
+					(await host.exec(['sh', '-c', `echo x >> ${ROOT}/tenants/greeting`])).stderr,
+					/Read-only file system/,
+				);
+				// The shell creates a file before writing it, so a probe in between first reports an empty marker.
+				await waitFor(
+					async () => {
+						const reason = await host.readFile(`${SENTINELS}/reason`);
+						return reason.includes(code) && reason.includes(named);
+					},
+					{what: `the reason on ${host.name} names ${code}`},
+				);
+			}
+			await everywhere(restore, true);
+		};
+		const markers = '/mnt/m/.hekafs/markers';
+		await tamper(
+			`mv ${markers}/${victim} /run/marker`,
+			`cat /run/marker > ${markers}/${victim}`,
+			'marker-missing',
+			victim,
+		);
+		const foreign = '12345678-1234-4234-8234-123456789abc';
+		await tamper(
+			`sed s/${victim}/${foreign}/ ${markers}/${victim} > ${markers}/${foreign}`,
+			`rm ${markers}/${foreign}`,
+			'marker-foreign',
+			foreign,
+		);
+		await tamper(
+			`cp ${markers}/${victim} /run/marker && echo garbage > ${markers}/${victim}`,
+			`cat /run/marker > ${markers}/${victim}`,
+			'marker-invalid',
+			victim,
+		);
+		t.is(await h1.readFile(`${ROOT}/tenants/greeting`), 'hello from h1\n');
+		await h2.run(['umount', '-l', '/mnt/m']);
 
-	// A live remote node is not retired from here; a dead one is, and finds out when it comes back.
-	const alive = await h1.hfs(['retire', victim]);
-	t.is(alive.exitCode, 6);
-	t.regex(alive.stderr, /is alive/);
-	t.is((await h1.hfs(['retire', 'nobody-of-that-name'])).exitCode, 2);
-	await h3.powerOff();
-	await untilSentinel(h1, 'degraded', true);
-	await waitFor(async () => (await h1.hfs(['retire', victim])).exitCode === 0, {
-		what: 'the dead server is retired',
-	});
-	for (const host of [h1, h2]) await untilSentinel(host, 'healthy', true);
-	t.is((await statusOf(h1)).set?.servers.length, 2);
-	await h1.writeFile(`${ROOT}/tenants/after-retire`, 'two servers\n');
-	await h3.powerOn();
-	await h3.startGlusterd();
-	await cluster.start(h3);
-	await waitFor(async () => !(await statusOf(h3)).serving && (await h3.exists(`${SENTINELS}/writable`)), {
-		what: 'the returned node knows that it is retired and follows',
-	});
-	t.is(await h3.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
-	t.deepEqual(h3.processes('--process-name brick'), []);
-	t.regex(await h3.run(['ls', '/var/lib/hekafs/retired']), /\S/);
+		// A live node cannot be retired remotely. A dead one can, and learns of it when it returns.
+		const alive = await h1.hfs(['retire', victim]);
+		t.is(alive.exitCode, 6);
+		t.regex(alive.stderr, /is alive/);
+		t.is((await h1.hfs(['retire', 'nobody-of-that-name'])).exitCode, 2);
+		await h3.powerOff();
+		await untilSentinel(h1, 'degraded', true);
+		await waitFor(async () => (await h1.hfs(['retire', victim])).exitCode === 0, {
+			what: 'the dead server is retired',
+		});
+		for (const host of [h1, h2]) await untilSentinel(host, 'healthy', true);
+		t.is((await statusOf(h1)).set?.servers.length, 2);
+		await h1.writeFile(`${ROOT}/tenants/after-retire`, 'two servers\n');
+		await h3.powerOn();
+		await h3.startGlusterd();
+		await cluster.start(h3);
+		await waitFor(async () => !(await statusOf(h3)).serving && (await h3.exists(`${SENTINELS}/writable`)), {
+			what: 'the returned node knows that it is retired and follows',
+		});
+		t.is(await h3.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
+		t.deepEqual(h3.processes('--process-name brick'), []);
+		t.regex(await h3.run(['ls', '/var/lib/hekafs/retired']), /\S/);
 
-	// The last server can't be retired.
-	await config(h2, 'retire');
-	await untilSentinel(h1, 'healthy', true);
-	const last = await h1.hfs(['retire']);
-	t.is(last.exitCode, 6);
-	t.regex(last.stderr, /last config server/);
-	t.is(await h2.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
-});
+		// The last server can't be retired.
+		await config(h2, 'retire');
+		await untilSentinel(h1, 'healthy', true);
+		const last = await h1.hfs(['retire']);
+		t.is(last.exitCode, 6);
+		t.regex(last.stderr, /last config server/);
+		t.is(await h2.readFile(`${ROOT}/tenants/after-retire`), 'two servers\n');
+	},
+);
 
 nativeTest(
 	NEEDS,
-	'two nodes run init at the same moment: exactly one wins and the tree is whole',
+	'exactly one of two concurrent init commands succeeds, and the tree is complete',
 	async t => {
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];

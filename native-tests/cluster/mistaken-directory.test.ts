@@ -1,4 +1,7 @@
-/** A brick that takes a directory for a symbolic link is restarted, and gets what the directory holds (docs/adr/0056). */
+/**
+ * A brick that mistakes a directory for a symbolic link is restarted and then receives the directory's content
+ * (docs/adr/0056).
+ */
 import {randomUUID} from 'node:crypto';
 import {REPLICATE_META} from '../../src/gluster/client-mount.ts';
 import {Cluster, ROOT} from '../support/cluster.ts';
@@ -11,8 +14,8 @@ gfid,name=(each.encode()+b'\\0' for each in sys.argv[1:])
 os.setxattr('/run/by-gfid','glusterfs.gfid.newfile',struct.pack('!II',0,0)+gfid+struct.pack('!I',stat.S_IFDIR|0o755)+name+struct.pack('!II',0o755,0))`;
 
 /**
- * Makes the directory `$2` with the gfid `$1`, and leaves the host's brick as the race does, which is too rare for a test: the brick has
- * seen a symbolic link under that gfid just before.
+ * Creates the directory `$2` with the gfid `$1`, just after the host's brick has seen a symbolic link under that gfid.
+ * This reproduces the outcome of a race that is too rare to test directly.
  */
 const MAKE_MISTAKEN = `set -e; cd /var/lib/hekafs/bricks/*/; mkdir -p /run/by-gfid
 attach() { glusterfs -f "$1" -l /run/by-gfid.log --aux-gfid-mount /run/by-gfid; }
@@ -25,27 +28,22 @@ rm .glusterfs/link $handle
 attach $all; until test "$(grep -c 'child_up.* = 1' /run/by-gfid/${REPLICATE_META})" = 2; do sleep 0.05; done
 python3 -c "$3" $1 $2; umount /run/by-gfid`;
 
-nativeTest(
-	[...LAB, 'gluster'],
-	'a brick that takes a directory for a symbolic link is restarted',
-	async t => {
-		await using cluster = await Cluster.serving(2);
-		// Of two servers the first one is needed for a quorum: nothing is written without it, so no heal is pending.
-		for (const mistaken of [cluster.host(2), cluster.host(1)]) {
-			const [gfid, name] = [randomUUID(), `on-${mistaken.name}`];
-			await mistaken.shell(MAKE_MISTAKEN, [gfid, name, MKDIR]);
-			const write = async () => cluster.host(1).exec(['sh', '-c', `echo 1 >${ROOT}/${name}/file`]);
-			t.log(`${name}, the first write: ${(await write()).stderr || 'done'}`);
-			await waitFor(
-				() => cluster.outputOf(mistaken).includes(`takes directory ${gfid} for a symbolic link`),
-				{
-					what: `${mistaken.name} restarts its brick`,
-				},
-			);
-			await waitFor(async () => (await write()).exitCode === 0, {what: 'the directory takes a file'});
-			await cluster.untilWhole();
-			t.is(await mistaken.shell(`cat /var/lib/hekafs/bricks/*/${name}/file`), '1\n');
-			t.is(cluster.outputOf(mistaken).split("restarting this node's brick").length, 2, 'once');
-		}
-	},
-);
+nativeTest([...LAB, 'gluster'], 'restarts a brick that mistakes a directory for a symbolic link', async t => {
+	await using cluster = await Cluster.serving(2);
+	// With two servers, quorum needs the first one. Nothing is written without it, so no heal is pending.
+	for (const mistaken of [cluster.host(2), cluster.host(1)]) {
+		const [gfid, name] = [randomUUID(), `on-${mistaken.name}`];
+		await mistaken.shell(MAKE_MISTAKEN, [gfid, name, MKDIR]);
+		const write = async () => cluster.host(1).exec(['sh', '-c', `echo 1 >${ROOT}/${name}/file`]);
+		t.log(`${name}, the first write: ${(await write()).stderr || 'done'}`);
+		await waitFor(() => cluster.outputOf(mistaken).includes(`takes directory ${gfid} for a symbolic link`), {
+			what: `${mistaken.name} restarts its brick`,
+		});
+		await waitFor(async () => (await write()).exitCode === 0, {
+			what: 'a file can be created in the directory',
+		});
+		await cluster.untilWhole();
+		t.is(await mistaken.shell(`cat /var/lib/hekafs/bricks/*/${name}/file`), '1\n');
+		t.is(cluster.outputOf(mistaken).split("restarting this node's brick").length, 2, 'once');
+	}
+});

@@ -1,4 +1,4 @@
-/** Reads without quorum: every node reads from its verified copy, says so, and goes back by itself. */
+/** Without quorum, a node serves reads from its verified mirror, reports that, and switches back automatically. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {ROOT, Cluster, SENTINELS, type Status, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type ExecutionContext} from 'ava';
@@ -7,9 +7,9 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** How long after a write of this node's the copy has it, on a busy machine. */
+/** Time for a local write to reach the mirror on a busy machine. */
 const LAG_MS = 10_000;
-/** In so long everything is looked at once at least. */
+/** Every file is scanned at least once within this time. */
 const LOOKS_MS = 11_000;
 
 const PROBE = `import os,sys,time
@@ -27,7 +27,7 @@ except OSError as e: print(e.errno)
 print(round((time.monotonic()-start)*1000,1), round(sorted(times)[197]*1000,2))
 `;
 
-/** Reads all the time until it is told to end; says when it could not. */
+/** Reads continuously until /run/reader-end exists, then reports the failed reads. */
 const READER = `import os,sys,time
 failed=[]; longest=0
 while not os.path.exists('/run/reader-end'):
@@ -41,22 +41,24 @@ print(f'{len(failed)} reads failed, first to last {span*1000:.0f} ms, errnos {so
 open('/run/reader-said','w').write(' '.join(str(e) for e in sorted(set(e for _,e in failed))))
 `;
 
-/** Every daemon and every brick dies at once; one node comes back, alone: it reads from the copy that is on its disk. */
+/**
+ * Kills every daemon and brick at once, then restarts one node, which must serve reads from the mirror on its disk.
+ */
 const restartAlone = async (
 	t: ExecutionContext,
 	cluster: Cluster,
 	copyOf: () => Promise<Status['copy']>,
 ): Promise<void> => {
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
-	// The first may have been begun before the last write; the second was begun after the first.
+	// The first mirror update may have started before the last write. The second certainly started after it.
 	for (const update of [1, 2]) {
 		const toldAt = Date.now();
 		await h1.shell(`chmod 600 ${ROOT}/secret`);
 		await waitFor(async () => Date.parse((await copyOf())?.updatedAt ?? '') > toldAt, {
 			deadlineMs: LAG_MS,
-			what: `the copy was updated (${update})`,
+			what: `the mirror was updated (${update})`,
 		});
-		t.log(`a change of this node's was in the copy ${Date.now() - toldAt} ms later, asking for it included`);
+		t.log(`a local change reached the mirror within ${Date.now() - toldAt} ms, including polling`);
 	}
 	for (const host of [h2, h1]) {
 		cluster.daemon(host).signal('SIGKILL');
@@ -65,14 +67,14 @@ const restartAlone = async (
 	const before = performance.now();
 	await cluster.start(h1);
 	await waitFor(async () => (await copyOf())?.serving === true, {
-		what: 'the copy serves after a restart',
+		what: 'the mirror serves reads after a restart',
 	});
 	t.log(`reads work ${Math.round(performance.now() - before)} ms after hekafsd was started on the only node`);
 	t.is((await h1.shell(`cd ${ROOT}; cat secret link; stat -c %a d/f`)).trim(), 'three\nx\n640');
 	t.not((await h1.exec(['sh', '-c', `echo four >${ROOT}/secret`])).exitCode, 0);
 };
 
-/** While hekafsd waits for a quorum behind a new mount, that mount is not in use yet. */
+/** Stops hekafsd while a new private mount, not yet in use, waits for quorum. No process or mount may remain. */
 const stopWhileMounting = async (t: ExecutionContext, cluster: Cluster, host: Host): Promise<void> => {
 	await waitFor(() => host.processes('--process-name fuse').length > 0, {what: 'a mount waits for a quorum'});
 	cluster.daemon(host).signal('SIGTERM');
@@ -81,7 +83,7 @@ const stopWhileMounting = async (t: ExecutionContext, cluster: Cluster, host: Ho
 	t.is(await host.shell('grep " /run/hekafs/" /proc/mounts || true'), '');
 };
 
-/** glusterfs takes its mount away when it is told to end. What lies below is an empty directory, not an empty configuration. */
+/** glusterfs unmounts on SIGTERM. The empty mount point underneath must not be mirrored as an empty configuration. */
 const endMount = async (
 	t: ExecutionContext,
 	host: Host,
@@ -98,7 +100,7 @@ const endMount = async (
 
 nativeTest(
 	NEEDS,
-	'two of three servers die: reads go on from the copy, writes get EROFS, both come back',
+	'without quorum, reads come from the mirror and writes fail with EROFS until a second server returns',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -112,14 +114,14 @@ nativeTest(
 		const copyOf = async () => (await statusOf(h1)).copy;
 		const wroteAt = Date.now();
 		const isChecked = async (): Promise<boolean> => {
-			// A node without users would look more seldom than LOOKS_MS.
+			// An idle node would scan less often than SCAN_INTERVAL_MS.
 			await h1.shell(`cat ${ROOT}/secret`);
 			return Date.parse((await copyOf())?.checkedAt ?? '') > wroteAt;
 		};
 		await waitFor(isChecked, {
-			what: `the copy has what was written: ${JSON.stringify(await copyOf())} ${cluster.daemon(h1).output().slice(-1500)}`,
+			what: `the mirror is up to date: ${JSON.stringify(await copyOf())} ${cluster.daemon(h1).output().slice(-1500)}`,
 		});
-		t.log('copy', JSON.stringify(await copyOf()));
+		t.log('mirror', JSON.stringify(await copyOf()));
 		t.is(
 			(await h1.shell(`find /var/lib/hekafs/copy -printf '%y %m %u\\n' | sort -u`)).trim(),
 			'd 700 root\nf 600 root',
@@ -132,11 +134,11 @@ nativeTest(
 		}
 		await untilSentinel(h1, 'writable', false);
 		await waitFor(async () => (await copyOf())?.serving === true, {
-			what: 'the copy serves',
+			what: 'the mirror serves reads',
 		});
 		await h1.shell('touch /run/reader-end; until test -e /run/reader-said; do sleep 0.05; done');
-		t.log(`from the loss to the copy: ${reader.output().trim()}`);
-		// Never ENOENT: a script would take it for an empty configuration.
+		t.log(`during the switch to the mirror: ${reader.output().trim()}`);
+		// Never ENOENT, which a script would take for an empty configuration.
 		t.regex(await h1.shell('cat /run/reader-said'), /^(107)?$/);
 		const [errno, figures] = (await h1.shell('python3 - "$1"', [ROOT], {input: PROBE})).trim().split('\n');
 		t.log(`write refused after, reads p99 in ms: ${figures}`);

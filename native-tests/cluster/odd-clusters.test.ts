@@ -1,4 +1,4 @@
-/** Clusters that are not as they should be: two filesystems, no glusterd, missing programs, unreachable members. */
+/** Misconfigured clusters: two filesystems, missing programs, unreachable members. */
 import {adminOf} from '../support/admin.ts';
 import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
 import {follow} from '../support/follow.ts';
@@ -17,7 +17,7 @@ nativeTest(
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await stopHekafsd(cluster.daemon(h2));
 		await waitFor(async () => /can't be asked/.test((await h1.hfs(['serve'])).stderr), {
-			what: 'founding is refused while h2 is silent',
+			what: 'bootstrap is refused while h2 is unreachable',
 		});
 		t.is((await h1.hfs(['serve'])).exitCode, 6);
 		await config(h1, 'serve', '--found');
@@ -44,7 +44,7 @@ nativeTest(
 		t.is((await h1.hfs(['serve'])).exitCode, 6);
 		t.is(await h1.readFile(`${ROOT}/one`), 'of h1\n', 'it can still be read');
 
-		// The remedy that the manual has: h1's is kept.
+		// The remedy from the operating guide retains h1's filesystem.
 		cluster.daemon(h2).signal('SIGTERM');
 		await cluster.daemon(h2).exited;
 		await follow(t, await adminOf(h2), 'docs/OPERATING.md', 'Two filesystems');
@@ -55,61 +55,57 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'a join gives up an unused filesystem; with a used one it is refused and loses nothing',
-	async t => {
-		await using cluster = await Cluster.up(3, {
-			glusterd: false,
-			beforeStart: async host => {
-				if (host.processes('glusterd -p').length === 0) await host.startGlusterd();
-			},
+nativeTest(NEEDS, 'join discards an unused filesystem, but refuses to discard a used one', async t => {
+	await using cluster = await Cluster.up(3, {
+		glusterd: false,
+		beforeStart: async host => {
+			if (host.processes('glusterd -p').length === 0) await host.startGlusterd();
+		},
+	});
+	const {hosts} = cluster.lab;
+	const [h1, unused, used] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	for (const host of hosts) {
+		await waitFor(async () => (await host.hfs(['serve'])).exitCode === 0, {
+			what: `${host.name} bootstraps a filesystem`,
 		});
-		const {hosts} = cluster.lab;
-		const [h1, unused, used] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		for (const host of hosts) {
-			await waitFor(async () => (await host.hfs(['serve'])).exitCode === 0, {
-				what: `${host.name} bootstraps a filesystem`,
-			});
-			await config(host, 'init');
-		}
-		for (const host of [h1, used]) await host.writeFile(`${ROOT}/one`, `of ${host.name}\n`);
-		await probePeers(hosts);
-		// `members` makes a node request the status of all its peers.
-		for (const host of hosts) await config(host, 'members');
-		t.false(await unused.exists(`${ROOT}/one`), 'a probe alone changes nothing');
+		await config(host, 'init');
+	}
+	for (const host of [h1, used]) await host.writeFile(`${ROOT}/one`, `of ${host.name}\n`);
+	await probePeers(hosts);
+	// `members` makes a node request the status of all its peers.
+	for (const host of hosts) await config(host, 'members');
+	t.false(await unused.exists(`${ROOT}/one`), 'a probe alone changes nothing');
 
-		const token = (await config(h1, 'token')).trim();
-		await config(unused, 'join', token);
-		t.is(await unused.readFile(`${ROOT}/one`), 'of h1\n');
-		t.is((await statusOf(unused)).set?.servers.length, 1);
+	const token = (await config(h1, 'token')).trim();
+	await config(unused, 'join', token);
+	t.is(await unused.readFile(`${ROOT}/one`), 'of h1\n');
+	t.is((await statusOf(unused)).set?.servers.length, 1);
 
-		const refused = await used.hfs(['join', token]);
-		t.is(refused.exitCode, 6, refused.stderr);
-		t.regex(refused.stderr, /another cluster[^]*hfs_config backup/);
-		t.is(await used.readFile(`${ROOT}/one`), 'of h3\n');
-		for (const host of hosts) {
-			await untilSentinel(host, 'healthy', true);
-			await host.writeFile(`${ROOT}/by-${host.name}`, '');
-		}
-		await config(unused, 'serve');
+	const refused = await used.hfs(['join', token]);
+	t.is(refused.exitCode, 6, refused.stderr);
+	t.regex(refused.stderr, /another cluster[^]*hfs_config backup/);
+	t.is(await used.readFile(`${ROOT}/one`), 'of h3\n');
+	for (const host of hosts) {
+		await untilSentinel(host, 'healthy', true);
+		await host.writeFile(`${ROOT}/by-${host.name}`, '');
+	}
+	await config(unused, 'serve');
 
-		// The procedure of the manual moves the node over, and retains its brick.
-		await stopHekafsd(cluster.daemon(used));
-		await follow(t, await adminOf(used), 'docs/OPERATING.md', 'Two filesystems');
-		await cluster.start(used);
-		await config(used, 'join', token);
-		t.is(await used.readFile(`${ROOT}/one`), 'of h1\n');
-		t.is(await used.shell('cat /var/lib/hekafs/bricks/*/one'), 'of h3\n');
-	},
-);
+	// The procedure from the operating guide moves the node to the other cluster and retains its brick.
+	await stopHekafsd(cluster.daemon(used));
+	await follow(t, await adminOf(used), 'docs/OPERATING.md', 'Two filesystems');
+	await cluster.start(used);
+	await config(used, 'join', token);
+	t.is(await used.readFile(`${ROOT}/one`), 'of h1\n');
+	t.is(await used.shell('cat /var/lib/hekafs/bricks/*/one'), 'of h3\n');
+});
 
-nativeTest(NEEDS, 'a missing program is named with the package that has it', async t => {
+nativeTest(NEEDS, 'reports a missing program together with its package', async t => {
 	await using cluster = await Cluster.up(1);
 	const h1 = cluster.host(1);
 	cluster.daemon(h1).signal('SIGTERM');
 	await cluster.daemon(h1).exited;
-	// A whiteout over the one program.
+	// Hides only glusterfsd, with an overlayfs whiteout.
 	await h1.shell(
 		'mkdir -p /run/o && mount -t tmpfs none /run/o && mkdir /run/o/u /run/o/w && mknod /run/o/u/glusterfsd c 0 0 && mount -t overlay -o lowerdir=/usr/sbin,upperdir=/run/o/u,workdir=/run/o/w overlay /usr/sbin',
 	);
@@ -119,7 +115,7 @@ nativeTest(NEEDS, 'a missing program is named with the package that has it', asy
 	t.is(refused.exitCode, 7, refused.stdout + refused.stderr);
 	t.regex(refused.stderr, /glusterfsd is not installed[^]*apt-get install glusterfs-server/);
 	t.false(await h1.exists(`${SENTINELS}/writable`));
-	// Put right, it works: the attempt left nothing behind.
+	// The failed attempt left no state behind, so a retry succeeds.
 	await h1.run(['umount', '-l', '/usr/sbin']);
 	await config(h1, 'serve');
 	await untilSentinel(h1, 'healthy', true);

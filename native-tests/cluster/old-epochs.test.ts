@@ -1,4 +1,4 @@
-/** Who mounts the servers of an older epoch is cut off: the sets of two nodes never overlap. */
+/** Clients of an older epoch are fenced, so two nodes never write through different server sets. */
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -6,7 +6,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-/** Mounts by hand, past hekafsd, with a volfile that was right once. */
+/** Mounts an outdated volfile directly, bypassing hekafsd. */
 const mountByHand = async (host: Host, volfile: string): Promise<void> => {
 	await host.writeFile('/run/old.vol', volfile);
 	await host.shell('mkdir -p /mnt/old && glusterfs -f /run/old.vol -l /run/old.log /mnt/old');
@@ -14,21 +14,21 @@ const mountByHand = async (host: Host, volfile: string): Promise<void> => {
 
 nativeTest(
 	NEEDS,
-	'two nodes that are forced to mount overlapping sets of older epochs can neither read nor write',
+	'mounts of overlapping server sets from older epochs can neither read nor write',
 	async t => {
 		await using cluster = await Cluster.serving(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		const firstAndSecond = await config(h1, 'volfile');
 		await mountByHand(h1, firstAndSecond);
 		await waitFor(async () => (await h1.exec(['touch', '/mnt/old/while-it-was-right'])).exitCode === 0, {
-			what: 'the old volfile works while its epoch lasts',
+			what: 'the old volfile works during its epoch',
 		});
 		await config(h3, 'serve');
 		await config(h1, 'retire');
 		const secondAndThird = await config(h3, 'volfile');
 		await untilSentinel(h1, 'healthy', true);
 		await config(h1, 'serve');
-		// The disaster that the fence is for: h1 keeps {h1, h2}, h2 too, h3 keeps {h2, h3}, and all three bricks run.
+		// The case that the fence prevents: h1 and h2 mount {h1, h2}, h3 mounts {h2, h3}, and all three bricks run.
 		await mountByHand(h2, firstAndSecond);
 		await mountByHand(h3, secondAndThird);
 		for (const host of [h1, h2, h3]) {
@@ -40,7 +40,7 @@ nativeTest(
 		}
 		t.true(await h3.exists(`${ROOT}/while-it-was-right`));
 		t.notRegex(await h3.shell(`ls ${ROOT}`), /split/);
-		// What kept them out is the name that the bricks export: with that of today the same two servers take the write.
+		// Control: the export name alone is the fence. With the current name, the same two servers accept the write.
 		const [today] = /conf-\w+/.exec(await config(h1, 'volfile'))!;
 		await mountByHand(h1, firstAndSecond.replaceAll(/conf-\w+/g, today));
 		await waitFor(async () => (await h1.exec(['touch', '/mnt/old/split'])).exitCode === 0, {

@@ -1,15 +1,24 @@
-/** Without quorum a node reads what it has written and read before, also where the copy's follower has not seen the file before. */
+/**
+ * Without quorum, a node still reads what it wrote or read before, even files that the mirror's follower had not
+ * scanned yet.
+ */
 import {ROOT, Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** What was acknowledged so long before the loss is in the copy: twice what is promised, for machines that are slow. */
+/**
+ * A write acknowledged this long before the loss of quorum must be in the mirror. Twice the guarantee, to allow for
+ * slow machines.
+ */
 const LAG_MAX_MS = 2000;
 const COPIED = '/var/lib/hekafs/copy/tree';
 const FILES = ['a', 'b', 'c', 'd', 'e'];
 
-/** Writes numbers until it is refused, each over the one before (an emptied file would be an acknowledged state, too), and notes when each was acknowledged. */
+/**
+ * Overwrites a number until a write fails, logging each acknowledgement. It never truncates, since an empty file would
+ * be a valid state.
+ */
 const WRITER = `import sys,time
 acks=open('/run/acks','w')
 try:
@@ -22,11 +31,11 @@ except OSError as e: acks.write(f'errno {e.errno}\\n'); acks.flush()
 const untilCopyServes = async (host: Host): Promise<void> => {
 	await untilSentinel(host, 'writable', false);
 	await waitFor(async () => (await statusOf(host)).copy?.serving === true, {
-		what: 'the copy serves',
+		what: 'the mirror serves reads',
 	});
 };
 
-nativeTest([...LAB, 'gluster'], 'what this node has written and read is read without quorum', async t => {
+nativeTest([...LAB, 'gluster'], 'a node reads its own earlier writes and reads without quorum', async t => {
 	await using cluster = await Cluster.serving(3);
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const crash = (host: Host): void => {
@@ -38,7 +47,7 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 	);
 	cluster.daemon(h3).signal('SIGTERM');
 	await untilSentinel(h1, 'degraded', true);
-	// Each file is another one when this node writes to it; no look of the follower's comes between.
+	// h2 replaces each file just before h1 writes to it, so the follower has no chance to scan the new inode.
 	for (const file of FILES) {
 		await h2.shell(`cd ${ROOT}/d; echo other >.new; mv .new ${file}`);
 		await h1.shell(`cd ${ROOT}/d; until grep -q other ${file}; do sleep 0.05; done; echo own-$1 >${file}`, [
@@ -46,13 +55,13 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 		]);
 	}
 	await h1.shell(`sleep ${LAG_MAX_MS / 1000}`);
-	// What this node has read is not to be older when it is read again, and looks at the whole tree are 2 s apart.
+	// A second read must not return older content, although full scans are 2 s apart.
 	await h2.shell(`echo read >${ROOT}/n`);
 	await h1.shell(`cd ${ROOT}; until grep -q read n; do sleep 0.05; done; sleep 0.5`);
-	// The follower can't copy these, as if the quorum went in the moment after they were made.
+	// Keeps the follower from mirroring these files, as if quorum were lost right after their creation.
 	await h1.run(['chattr', '+i', `${COPIED}/d`]);
 	try {
-		// The copy has this file under both names.
+		// The mirror has this file under both names.
 		await h1.shell(`mv ${ROOT}/d/left ${ROOT}/live; until [ -e ${COPIED}/live ]; do sleep 0.05; done`);
 		await h1.shell(`cd ${ROOT}/d; echo >made; echo >new; mv new renamed; ln made linked`);
 		crash(h2);
@@ -72,9 +81,17 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 		h1.shell(`cd ${ROOT}; until echo next >d/left; do cat live; sleep 0.05; done >/dev/null 2>&1`),
 		cluster.start(h2),
 	]);
-	t.is(await h1.shell(`cd ${ROOT}; cat live d/left`), 'live\nnext\n', 'its former name has led to the file');
+	t.is(
+		await h1.shell(`cd ${ROOT}; cat live d/left`),
+		'live\nnext\n',
+		'the former name must not resolve to the renamed file',
+	);
 	await untilSentinel(h1, 'writable', true);
-	t.is(await h1.shell(`stat -c %a ${ROOT}`), '751\n', 'not the mode that the root had when it was mounted');
+	t.is(
+		await h1.shell(`stat -c %a ${ROOT}`),
+		'751\n',
+		'the root has its current mode, not the one from mount time',
+	);
 	await h1.shell('cat >/run/writer.py', [], {input: WRITER});
 	await h1.spawn(['python3', '/run/writer.py', `${ROOT}/n`]);
 	await h1.shell('sleep 3');
@@ -88,7 +105,7 @@ nativeTest([...LAB, 'gluster'], 'what this node has written and read is read wit
 	const missing = acknowledged.filter(([number]) => number > read);
 	const lagMs = missing.length === 0 ? 0 : lostAt - missing[0]![1];
 	t.log(
-		`${acks.length} writes one after the other; ${missing.length} are not in the copy, since ${lagMs.toFixed(0)} ms before the loss`,
+		`${acks.length} sequential writes; the mirror lacks ${missing.length}, from the last ${lagMs.toFixed(0)} ms before the loss`,
 	);
 	const writeMs = (acknowledged.at(-1)![1] - acknowledged[0]![1]) / acknowledged.length;
 	t.true(lagMs <= LAG_MAX_MS + 20 * writeMs, `read ${read}, acknowledged ${acks.at(-1)}; ${writeMs} ms each`);

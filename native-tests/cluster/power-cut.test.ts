@@ -1,4 +1,4 @@
-/** Config servers lose their power: their disks have what they were given by then, and nothing else (docs/adr/0069). */
+/** Power cuts on config servers: only the data that has reached their disks survives (docs/adr/0069). */
 import {type ExecutionContext} from 'ava';
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -12,7 +12,7 @@ const BEFORE = `mkdir ${ROOT}/d && cd ${ROOT}/d
 for name in saved overwritten appended truncated removed moved linked owned mode old extended; do echo old >$name; done
 mkdir gone from to tree && echo old >from/file && echo old >tree/file && echo old >gone/file && ln -s saved was-there`;
 
-/** What people do with files; each line ends before the next one begins. */
+/** Typical file operations, run one after the other. */
 const CHANGES = `cd ${ROOT}/d
 echo new >.saved && sync .saved && mv .saved saved && sync .
 echo new >overwritten
@@ -35,7 +35,7 @@ mkfifo pipe
 for i in $(seq 10); do echo $i >number-$i; done
 rm number-3`;
 
-/** Everything of the tree that users see, as text. */
+/** Lists everything that a user can see of the tree, as text. */
 const seenFrom = async (host: Host): Promise<string> =>
 	host.shell(
 		`cd ${ROOT}/d && find . -printf '%p %y %m %U:%G %n %l ' -type f -printf '%TY-%Tm-%Td ' -exec md5sum {} \\; -o -printf '\\n' | sort && getfattr -d extended`,
@@ -60,7 +60,7 @@ const changeThenCut = async (
 	for (const host of cluster.lab.hosts) t.is(await seenFrom(host), wanted, host.name);
 };
 
-/** Each line of `CHANGES` and more, as the last thing that was done before the cut. */
+/** Each of these is tested as the last operation before a power cut. */
 const LAST = [
 	...CHANGES.split('\n').slice(1),
 	'chmod 640 mode',
@@ -88,7 +88,7 @@ const LAST = [
 const BRICK_LOOK = String.raw`find . -printf '%p %y %m %U:%G %n %l %T@\n' -type f -exec md5sum {} + | sort; getfattr -dm user extended 2>&1; ls -i | wc -l`;
 
 for (const filesystem of ['ext4', 'xfs'] as const) {
-	nativeTest(NEEDS, `what is acknowledged is on the disk: ${filesystem}`, async t => {
+	nativeTest(NEEDS, `acknowledged changes are on disk: ${filesystem}`, async t => {
 		await using cluster = await Cluster.serving(1, 1, {
 			beforeStart: async host => mountDisk(host, filesystem),
 		});
@@ -108,7 +108,7 @@ for (const filesystem of ['ext4', 'xfs'] as const) {
 for (const filesystem of ['ext4', 'xfs'] as const) {
 	nativeTest(
 		NEEDS,
-		`one of three servers loses its power, then all three at once: ${filesystem}`,
+		`no change is lost when one of three servers loses power, or all three: ${filesystem}`,
 		async t => {
 			await using cluster = await Cluster.serving(3, 3, {
 				beforeStart: async host => mountDisk(host, filesystem),
@@ -120,13 +120,13 @@ for (const filesystem of ['ext4', 'xfs'] as const) {
 	);
 }
 
-/** Renames of which the disk of one server only was given something. GlusterFS marks none while all servers are up. */
+/** Renames that reached only one server's disk. GlusterFS records no blame for them while all servers are up. */
 const HALF_MADE = `cd /var/lib/hekafs/bricks/*/d
 mv .saved saved && mv tree/.file tree/file`;
 
 nativeTest(
 	NEEDS,
-	'no node is healthy before renames are whole that a cut of all servers has halved',
+	'no node is healthy until renames interrupted by a cluster-wide power cut are repaired',
 	async t => {
 		let isCut = false;
 		await using cluster = await Cluster.serving(4, 3, {
@@ -141,7 +141,7 @@ nativeTest(
 		await h1.shell(`${BEFORE}\necho new | tee .saved >tree/.file`);
 		await cutPower(servers);
 		isCut = true;
-		// Its power comes back for a moment: what it finds out then must not be lost.
+		// h2 gets power for a moment. What it detects then must survive the second cut.
 		await h2.powerOn();
 		await h2.startGlusterd();
 		await cluster.start(h2);

@@ -1,4 +1,4 @@
-/** Each hekafsd of a cluster is replaced, by an upgrade or after a crash, and nobody notices. */
+/** Replacing each hekafsd of a cluster, by a reload or after a crash, is invisible to clients. */
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {locksPath} from '../support/programs.ts';
@@ -13,7 +13,7 @@ const threeServers = sharedCluster(3);
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'kill -9 while the server set changes: files stay open, locks stay with their holders',
+	'open files and locks survive kill -9 of hekafsd during a server set change',
 	async t => {
 		await using cluster = await Cluster.serving(3, 1, {env: {HEKAFS_PAUSE_DIR: '/run/pause'}});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -25,7 +25,7 @@ nativeTest(
 		const script = `cd ${ROOT}/d; exec 6<f 7>>f; echo open; until test -e /run/go; do sleep 0.1; done; echo two >&7; cat <&6`;
 		const user = await h3.spawn(['sh', '-c', script]);
 		await user.waitForOutput(/^open$/m);
-		// The bricks have the name of the new set by then: the old mount can't be opened.
+		// At this point the bricks export the new set's name, so the old mount cannot be opened.
 		await h2.shell('mkdir /run/pause; echo before:mountMaintenance >/run/pause/at');
 		const served = config(h2, 'serve');
 		await waitFor(async () => h2.exists('/run/pause/paused'), {what: 'the change is paused'});
@@ -48,7 +48,7 @@ nativeTest(
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
-	'hekafsd is replaced on one node after the other: files stay open, locks stay with their holders',
+	'open files and locks survive a rolling reload of hekafsd',
 	async t =>
 		goesOnWhile(t, await threeServers(t), ROUNDS, async host => {
 			await config(host, 'reload');
@@ -58,7 +58,7 @@ nativeTest(
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
-	'kill -9 of one hekafsd after the other: the same holds',
+	'open files and locks survive a rolling kill -9 of hekafsd',
 	async t => {
 		const cluster = await threeServers(t);
 		const replace = async (host: Host): Promise<void> => {

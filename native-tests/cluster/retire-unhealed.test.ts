@@ -1,11 +1,14 @@
-/** A server dies before another one was healed. GlusterFS heals only with all bricks of a set, so waiting does not help. (ADR-0085) */
+/**
+ * A server dies before another one is healed. GlusterFS heals only when all bricks are up, so waiting does not help
+ * (ADR-0085).
+ */
 import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const PAUSE = '/srv';
-/** The step that follows the heal behind the fence; it comes before the decision. */
+/** The step after the fenced heal and before the decision. */
 const AFTER_HEAL = 'before:10';
 const IN_BRICK = 'cd /var/lib/hekafs/bricks/*/d';
 
@@ -14,7 +17,7 @@ const changes = (name: string): string =>
 const looks = (name: string): string =>
 	`${IN_BRICK}; test ! -e removed-${name} && cat changed-${name} made-${name}/file`;
 
-/** h1 misses changes, and is back only when h3 is down. */
+/** h1 misses changes and returns only after h3 has gone down. */
 const leaveUnhealed = async (cluster: Cluster, name: string): Promise<void> => {
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	await stopHekafsd(cluster.daemon(h1));
@@ -27,7 +30,7 @@ const leaveUnhealed = async (cluster: Cluster, name: string): Promise<void> => {
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'retiring a dead server heals the others; if that is undone, the server is healed when it returns',
+	'retiring a dead server heals the others; after a rollback, that server is healed when it returns',
 	async t => {
 		await using cluster = await Cluster.serving(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE}});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

@@ -1,4 +1,7 @@
-/** GlusterFS merges names when no server is known to have missed nothing: what was removed is removed again (docs/adr/0061, 0062). */
+/**
+ * GlusterFS merges directory entries when no brick is a clean source, which resurrects removed files (docs/adr/0061,
+ * 0062).
+ */
 import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {killAndStart} from '../support/replacing.ts';
@@ -7,18 +10,18 @@ import {EVENT_FORMAT, Watching} from '../support/watching.ts';
 
 const NEEDS = [...LAB, 'gluster', 'inotify'] as const;
 
-/** As it is after a client has died in the middle of a change of names there, when nobody has taken note of it (docs/adr/0055). */
+/** Marks a directory dirty, as a client does that dies unnoticed during an entry operation (docs/adr/0055). */
 const markAsChanging = async (host: Host, directory: string): Promise<unknown> =>
 	host.shell(
 		`setfattr -n trusted.afr.dirty -v 0x000000000000000000000001 /var/lib/hekafs/bricks/*/${directory}`,
 	);
 
-/** Gives a file one more name on the bricks, as a merge does with one that had missed a rename. */
+/** Adds a name to a file directly on the bricks, as a merge with a brick that missed a rename does. */
 const nameAgain = async (hosts: readonly Host[], file: string, name: string): Promise<void> => {
 	for (const host of hosts) await host.shell(`cd /var/lib/hekafs/bricks/*/d && ln ${file} ${name}`);
 };
 
-nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are removed again', async t => {
+nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', async t => {
 	await using cluster = await Cluster.serving(4, 3);
 	const [h1, h2, h3, h4] = [cluster.host(1), cluster.host(2), cluster.host(3), cluster.host(4)];
 	const servers = [h1, h2, h3];
@@ -29,7 +32,7 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 	};
 	await untilWhole();
 	await h3.powerOff();
-	// Until its mount answers again, a node reads from its copy, which may lack what another one has made just before.
+	// Until its mount responds again, a node reads from its mirror, which may lack another node's latest files.
 	for (const host of [h1, h2, h4]) await untilSentinel(host, 'degraded', true);
 	await h1.shell(`cd ${ROOT}/d && rm -r removed sub`);
 	await h2.shell(`cd ${ROOT}/d && rm kept && echo new > kept`);
@@ -37,16 +40,17 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 	await nameAgain([h1, h2], 'f', 'f.new');
 	await nameAgain([h1, h2], 'g', 'g.new');
 	await h1.shell(`cd ${ROOT}/d && ln f f.bak && echo 2 >f.new`);
-	t.is(await h2.readFile(`${ROOT}/d/f`), '1\n', 'a file is not written under the name that it had left');
+	t.is(await h2.readFile(`${ROOT}/d/f`), '1\n', 'a write to a stale name must not reach the renamed file');
 	await h1.shell(`cd ${ROOT}/d && mv f.new f`);
-	// Who gives the name back on another node, and another one beside it, wants both: this node has heard of it when its watchers have.
+	// Another node restores the old name and adds a link; both must stay. The inotify event shows that h1 has received
+	// those changes.
 	await using watcher = await h1.spawn(['inotifywait', '-m', '-q', '--format', EVENT_FORMAT, `${ROOT}/d`]);
 	const watching = new Watching(() => watcher.output(), ROOT);
 	await h1.shell(`cd ${ROOT}/d && echo 3 >a && mv a b`);
 	await h2.shell(`cd ${ROOT}/d && mv b a && ln a a.bak`);
 	await watching.until(['CREATE d/a.bak']);
 	t.is(await h1.readFile(`${ROOT}/d/a`), '3\n');
-	// hekafsd is killed with the record in its memory: the servers refuse its journal meanwhile.
+	// hekafsd is killed with the record only in memory, because the bricks reject writes to its journal.
 	const lockJournals = async (flag: string): Promise<void> => {
 		const {uuid} = (await statusOf(h1)).node;
 		for (const host of [h1, h2])
@@ -59,14 +63,14 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 	} finally {
 		await lockJournals('-i');
 	}
-	// Only its journal tells of it, and nobody may read that before the power is gone.
+	// Only h4's journal records this removal, and no other node may have read it before the power-off.
 	await h4.shell(`rm ${ROOT}/d/last`);
 	await h4.powerOff();
 	for (const host of [h1, h2]) await markAsChanging(host, 'd');
 	await h3.powerOn();
 	await h3.startGlusterd();
 	await cluster.start(h3);
-	// GlusterFS has to give up a merge that it can't end first: some 20 s on a quiet machine.
+	// GlusterFS first has to abandon a merge that it cannot finish, which takes about 20 s on an idle machine.
 	await untilWhole();
 	for (const host of servers) {
 		t.is(

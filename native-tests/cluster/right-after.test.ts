@@ -1,4 +1,4 @@
-/** Commands that scripts run right after each other: they meet nodes that have just started, or still follow a change. */
+/** Commands that a script runs back to back, on nodes that have just started or are still following a change. */
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -6,7 +6,10 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster', 'zstd'] as const;
 
-/** A namespace begins with the mounts of the one that it was made in; where that runs hekafsd, too, these are hidden below the new /run. */
+/**
+ * A mount namespace inherits its parent's mounts. If the parent also runs hekafsd, those mounts are hidden under the
+ * new /run.
+ */
 const hideMount = async (host: Host): Promise<void> => {
 	const directory = '/run/hekafs/gen/2';
 	await host.shell(
@@ -17,12 +20,12 @@ const hideMount = async (host: Host): Promise<void> => {
 
 nativeTest(
 	NEEDS,
-	'serve on one node after the other, with mounts of another hekafsd hidden on each',
+	'serve succeeds on each node in sequence, despite hidden mounts of another hekafsd',
 	async t => {
 		await using cluster = await Cluster.up(3, {beforeStart: hideMount});
 		await cluster.bootstrap();
 		for (const host of cluster.lab.hosts.slice(1)) t.regex(await config(host, 'serve'), /is a config server/);
-		// Its exit code is that of the state, which is healthy once the heals are counted.
+		// The exit code reflects the health, which is `healthy` once pending heals have been counted.
 		t.regex(await config(cluster.host(2), 'remount'), /generation \d+ is in use/);
 	},
 );

@@ -1,24 +1,24 @@
-/** One config server, as hekafs-up makes it: nobody else keeps its users going when its brick dies. */
+/** A single config server, as set up by hekafs-up: no other brick can serve clients when its brick dies. */
 import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 const ROUNDS = 3;
 
-nativeTest(NEEDS, 'the brick of the only server is killed: writers wait for it', async t => {
+nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed', async t => {
 	await using cluster = await Cluster.serving(1);
 	const host = cluster.host(1);
 	for (let round = 1; round <= ROUNDS; round++) {
 		await untilSentinel(host, 'healthy', true);
 		const [brick] = host.processes('--process-name brick');
 		host.kill(brick!.pid);
-		// One begins before anybody has noticed, one when it is known.
+		// The first write starts before the failure is detected, the second after.
 		const killedMs = performance.now();
 		await host.shell(`echo ${round} > ${ROOT}/at-once; sleep 0.3; echo ${round} > ${ROOT}/later`);
 		t.log(`both were written ${Math.round(performance.now() - killedMs)} ms after the brick was killed`);
 		t.is(await host.shell(`cat ${ROOT}/at-once ${ROOT}/later`), `${round}\n${round}\n`);
 	}
-	// GlusterFS' client would have found the brick, too, but after 3 s.
+	// The GlusterFS client would also reconnect by itself, but only after 3 s.
 	t.regex(cluster.outputOf(host), /connect to the servers of epoch 1: enough of them are back/);
 
 	const sockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
@@ -27,7 +27,7 @@ nativeTest(NEEDS, 'the brick of the only server is killed: writers wait for it',
 	await cluster.daemon(host).exited;
 	t.is(await sockets(), '', 'the brick leaves nothing behind');
 
-	// The others know the brick by the port with which it has joined.
+	// Other nodes know the brick by the port with which it joined.
 	await host.startHekafsd({flags: ['--brick-port', '24200']});
 	await untilSentinel(host, 'healthy', true);
 	t.is(await host.shell(`cat ${ROOT}/later`), `${ROUNDS}\n`);

@@ -1,4 +1,7 @@
-/** Split brain of all kinds: found and resolved as the versions say, without a human; what goes can be had again (P7). */
+/**
+ * Every kind of split brain is detected and resolved automatically by version, and the losing replica can be restored
+ * (P7).
+ */
 import {type QuarantineItem} from '../../src/repair/quarantine-item.ts';
 import {type ExecutionContext} from 'ava';
 import {adminOf} from '../support/admin.ts';
@@ -9,13 +12,13 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** By the clock what is about to lose is the latest there is, and `newest` would choose it where versions can't tell. */
+/** The losing replicas have the latest mtime, so the `newest` policy would pick them if versions did not decide. */
 const ENVIRONMENT = {HEKAFS_SPLIT_BRAIN: 'newest'};
 const BEFORE = `cd ${ROOT} && chmod 755 . && mkdir d && echo 'old and longer' >d/data && echo same >d/meta && chmod 600 d/meta &&
 	echo old >d/gfid && echo new >d/gfid.new && echo old >d/type && echo base >d/unknown && touch -d '+1 day' d/data d/gfid d/type`;
 const AFTER = `cd ${ROOT} && echo new >d/data && chmod 640 d/meta && mv d/gfid.new d/gfid &&
 	rm d/type && mkdir d/type && echo new >d/type/inner && echo more >>d/unknown && chmod 751 .`;
-/** Changelogs: three numbers each, for data, metadata and entries. */
+/** AFR changelog values: three counters, for data, metadata and entries. */
 const [DATA, METADATA, ENTRIES] = [
 	'000000010000000000000000',
 	'000000000000000100000000',
@@ -29,12 +32,17 @@ const BLAME = blame(
 	`blame ${DATA} d/data; blame ${DATA} d/unknown; blame ${METADATA} d/meta; blame ${ENTRIES} d; blame ${METADATA} .`,
 );
 
-/** Of a state that is not in the journal no version can be told: the next change may come before it is. Whoever reads it has it written. */
+/**
+ * Flushes a node's journal by reading it. A state that is not in the journal before the next change has no known
+ * version.
+ */
 const journalled = async (host: Host): Promise<unknown> => config(host, 'log', '-n', '1');
 
 /**
- * While `host` is without brick the others go on; then its brick blames them as they blame it: a client that was cut off leaves that.
- * @param others what they do meanwhile. @param here what is done to the brick that was away, with the other servers as arguments
+ * Creates a split brain as a partitioned client would: the other servers make changes while `host`'s brick is down,
+ * and then that brick is made to blame them too.
+ * @param remoteScript Runs on another node while the brick is down.
+ * @param brickScript Runs on `host`, with the other servers' UUIDs as arguments.
  */
 const split = async (cluster: Cluster, host: Host, others: string, here: string): Promise<void> => {
 	const [other] = cluster.lab.hosts.filter(each => each !== host);
@@ -64,11 +72,11 @@ const quarantined = async (host: Host): Promise<readonly QuarantineItem[]> =>
 	JSON.parse(await config(host, 'quarantine', 'list', '--json')) as QuarantineItem[];
 
 const STOP_FILE = '/run/stop-reading';
-/** Reads a file again and again, and prints each error. */
+/** Reads a file in a loop and prints each error. */
 const READER = `until [ -e ${STOP_FILE} ]; do cat ${ROOT}/d/gfid >/dev/null || date +%T.%N; sleep 0.02; done`;
 const REPLACE = `cd ${ROOT} && echo newer >d/new && mv d/new d/gfid`;
 
-/** One directory is in split brain, and the mount goes on: the copy does not stand in. */
+/** While one directory is in split brain the mount keeps working, so reads do not fall back to the mirror. */
 const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Host): Promise<void> => {
 	const [host] = cluster.lab.hosts.filter(each => each !== lost);
 	await split(cluster, lost, REPLACE, blame(`blame ${ENTRIES} d`));
@@ -82,36 +90,36 @@ const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Hos
 	for (const each of cluster.lab.hosts) await untilSentinel(each, 'healthy', true);
 	await host!.writeFile(STOP_FILE, '');
 	t.is(await reader.exited, 0);
-	t.is(reader.output(), '', 'who reads the file waits for the repair');
+	t.is(reader.output(), '', 'readers wait for the repair');
 	for (const each of cluster.lab.hosts) t.is(await each.readFile(`${ROOT}/d/gfid`), 'newer\n');
 };
 
-/** What is seen everywhere in the end; the root's attributes are known for some time (P5). */
+/** Waits until a host shows the winning versions. The root's attributes stay cached for a while (P5). */
 const untilRight = async (host: Host): Promise<void> => {
 	const tree = `cd ${ROOT} && cat d/data d/gfid d/type/inner d/unknown && stat -c %a . d/meta && ls d`;
 	const wanted = 'new\nnew\nnew\nbase\nmore\n751\n640\ndata\ngfid\nmeta\ntype\nunknown\n';
 	let shown = '';
 	await waitFor(async () => (shown = await host.shell(tree)) === wanted, {
-		what: `${host.name} shows what the newer versions say`,
+		what: `${host.name} shows the newer versions`,
 	}).catch((error: unknown) => {
-		throw new Error(`it shows ${JSON.stringify(shown)}`, {cause: error});
+		throw new Error(`actual content: ${JSON.stringify(shown)}`, {cause: error});
 	});
 };
 
 nativeTest(
 	NEEDS,
-	'split brain of data, metadata, gfid, type and the root: versions decide, the loser can be restored',
+	'versions resolve split brain of data, metadata, gfid, type and the root, and the loser can be restored',
 	async t => {
 		await using cluster = await Cluster.serving(3, 3, {env: ENVIRONMENT});
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await h1.shell(BEFORE);
 		await journalled(h1);
 		await untilSentinel(h1, 'healthy', true);
-		// What only this server has was made by nobody whom a journal knows.
+		// The line that only this server has is in no journal.
 		await split(cluster, h2, AFTER, `${BLAME}; echo only here >>d/unknown`);
 		await waitFor(async () => (await h1.readFile(`${SENTINELS}/reason`)).includes('split-brain'), {
 			intervalMs: 100,
-			what: 'reason tells of the split brain',
+			what: 'the reason reports the split brain',
 		});
 		try {
 			for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
@@ -131,7 +139,8 @@ nativeTest(
 			'metadata /d/meta of h2',
 			'type /d/type of h2',
 		]);
-		// Of d/unknown the same copy stays by either rule: on a slow machine it is also the newest by more than clocks may differ.
+		// For d/unknown either rule picks the same replica: on a slow machine it is also the newest by more than the
+		// allowed clock skew.
 		for (const {path, why} of items)
 			t.regex(
 				why,
@@ -146,7 +155,7 @@ nativeTest(
 		});
 		for (const path of ['d/restored', 'd/unknown'])
 			t.is(await h2.readFile(`${ROOT}/${path}`), 'base\nonly here\n');
-		t.is((await h1.hfs(['quarantine', 'restore', idOf('d/data')])).exitCode, 6, 'something is there');
+		t.is((await h1.hfs(['quarantine', 'restore', idOf('d/data')])).exitCode, 6, 'the path exists');
 		await config(h1, 'quarantine', 'restore', idOf('d/data'), '--replace');
 		t.is(await h2.readFile(`${ROOT}/d/data`), 'old and longer\n');
 		t.regex(await config(h1, 'quarantine', 'show', idOf('d/meta')), /lost on +h2[^]*-rw------- 0\/0 +5 /);

@@ -1,4 +1,6 @@
-/** The status page in a real browser: shows the state, follows it, fits narrow screens, works by keyboard, loads nothing foreign. */
+/**
+ * Tests the status page in a real browser: live updates, narrow screens, keyboard navigation and no external requests.
+ */
 import type {Page} from 'playwright-core';
 import {Chromium} from '../support/chromium.ts';
 import {Cluster, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
@@ -13,14 +15,14 @@ const until = async (page: Page, selector: string, text: string | RegExp): Promi
 	await page.locator(selector, {hasText: text}).first().waitFor({timeout: PATIENCE_MS});
 };
 
-/** In the page: the text of what has the focus and whether that can be seen; null when it is the page as a whole. */
+/** Evaluates to the focused element's text, flagged if it has no outline, or to null if the body has the focus. */
 const FOCUS = `(() => {
 	const element = document.activeElement;
 	if (element === null || element === document.body) return null;
 	return element.textContent + (getComputedStyle(element).outlineStyle === 'none' ? ' invisible' : '');
 })()`;
 
-/** What has the focus as Tab is pressed, until it leaves the page. */
+/** Presses Tab until the focus leaves the page, and returns the elements visited. */
 const tabStops = async (page: Page): Promise<string[]> => {
 	const stops: string[] = [];
 	while (stops.length < 20) {
@@ -32,60 +34,64 @@ const tabStops = async (page: Page): Promise<string[]> => {
 	return stops;
 };
 
-nativeTest(NEEDS, 'the status page of a config server, in Chromium', async t => {
-	await using cluster = await Cluster.serving(1);
-	const h1 = cluster.host(1);
-	await using browser = await Chromium.start(h1.namespaces.enterNetwork);
-	const url = `http://${h1.address}:8080/`;
-	const {page, problems, requests} = await browser.open(url, 1280);
-	t.is(await page.title(), 'Healthy · h1 · HekaFS');
-	await until(page, '#live', /^Live$/);
-	t.regex(await page.locator('#servers tbody').innerText(), /h1 \(this node\).*up.*there/s);
-	t.deepEqual(await tabStops(page), ['State as JSON', 'Figures for Prometheus']);
+nativeTest(
+	NEEDS,
+	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external',
+	async t => {
+		await using cluster = await Cluster.serving(1);
+		const h1 = cluster.host(1);
+		await using browser = await Chromium.start(h1.namespaces.enterNetwork);
+		const url = `http://${h1.address}:8080/`;
+		const {page, problems, requests} = await browser.open(url, 1280);
+		t.is(await page.title(), 'Healthy · h1 · HekaFS');
+		await until(page, '#live', /^Live$/);
+		t.regex(await page.locator('#servers tbody').innerText(), /h1 \(this node\).*up.*there/s);
+		t.deepEqual(await tabStops(page), ['State as JSON', 'Figures for Prometheus']);
 
-	const narrow = await browser.open(url, 400);
-	const width = await narrow.page.evaluate<number>('document.documentElement.scrollWidth');
-	t.true(width <= 400, `${width} px`);
-	await narrow.page.close();
+		const narrow = await browser.open(url, 400);
+		const width = await narrow.page.evaluate<number>('document.documentElement.scrollWidth');
+		t.true(width <= 400, `${width} px`);
+		await narrow.page.close();
 
-	// Changes come by themselves; what they were about is for root.
-	await h1.shell(`echo x > ${ROOT}/secret-name`);
-	await until(page, '#changes', 'create');
-	t.false((await page.content()).includes('secret-name'));
-	const ask = `require('http').get({socketPath: '/run/hekafs/control.sock', path: '/', headers: {accept: 'text/html'}}, answer => answer.pipe(process.stdout))`;
-	t.regex(await h1.run(['node', '-e', ask]), /secret-name/);
+		// Changes appear without a reload, but only root sees their paths.
+		await h1.shell(`echo x > ${ROOT}/secret-name`);
+		await until(page, '#changes', 'create');
+		t.false((await page.content()).includes('secret-name'));
+		const ask = `require('http').get({socketPath: '/run/hekafs/control.sock', path: '/', headers: {accept: 'text/html'}}, answer => answer.pipe(process.stdout))`;
+		t.regex(await h1.run(['node', '-e', ask]), /secret-name/);
 
-	// A marker goes, through a mount made by hand, and comes back.
-	await h1.shell(
-		'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
-		[hfsConfigPath],
-	);
-	await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
-		what: 'the printed volfile mounts the filesystem',
-	});
-	const {uuid} = (await statusOf(h1)).node;
-	await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
-	await untilSentinel(h1, 'writable', false);
-	let before = performance.now();
-	await until(page, '#verdict h2', 'Writes are refused');
-	t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
-	await until(page, '#reasons', /marker-missing/);
-	t.regex(await page.locator('#servers tbody').innerText(), /missing/);
-	t.is(await page.title(), 'Writes are refused · h1 · HekaFS');
-	await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
-	await untilSentinel(h1, 'healthy', true);
-	before = performance.now();
-	await until(page, '#verdict h2', 'Healthy');
-	t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+		// Removes a marker through a manual mount, then restores it.
+		await h1.shell(
+			'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
+			[hfsConfigPath],
+		);
+		await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
+			what: 'the printed volfile mounts the filesystem',
+		});
+		const {uuid} = (await statusOf(h1)).node;
+		await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
+		await untilSentinel(h1, 'writable', false);
+		let before = performance.now();
+		await until(page, '#verdict h2', 'Writes are refused');
+		t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+		await until(page, '#reasons', /marker-missing/);
+		t.regex(await page.locator('#servers tbody').innerText(), /missing/);
+		t.is(await page.title(), 'Writes are refused · h1 · HekaFS');
+		await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
+		await untilSentinel(h1, 'healthy', true);
+		before = performance.now();
+		await until(page, '#verdict h2', 'Healthy');
+		t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
 
-	t.deepEqual(problems, []);
-	t.deepEqual(new Set(requests), new Set([url, `${url}v1/events`]));
+		t.deepEqual(problems, []);
+		t.deepEqual(new Set(requests), new Set([url, `${url}v1/events`]));
 
-	// hekafsd goes: the page says that it knows no more, and follows again when it is back.
-	const daemon = cluster.daemon(h1);
-	daemon.signal('SIGTERM');
-	await until(page, '#live', /^No answer from hekafsd/);
-	await waitFor(() => !daemon.running(), {what: 'hekafsd has ended'});
-	await cluster.start(h1);
-	await until(page, '#live', /^Live$/);
-});
+		// The page reports that hekafsd has stopped, and reconnects when it is back.
+		const daemon = cluster.daemon(h1);
+		daemon.signal('SIGTERM');
+		await until(page, '#live', /^No answer from hekafsd/);
+		await waitFor(() => !daemon.running(), {what: 'hekafsd has exited'});
+		await cluster.start(h1);
+		await until(page, '#live', /^Live$/);
+	},
+);

@@ -1,14 +1,17 @@
-/** Files that wait for a heal in a directory for which nobody is blamed: the self-heal daemon never ends such heals (docs/adr/0056). */
+/** The self-heal daemon never completes heals of files whose parent directory blames no brick (docs/adr/0056). */
 import {Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
-/** Nobody looks at files there again, as with old versions. Users' files are looked up by each node that copies them. */
+/**
+ * Files here are never looked up again, like old versions in the history. User files are looked up by every node's
+ * mirror.
+ */
 const IN_MOUNT = '/run/hekafs/gen/*/.hekafs';
 const IN_BRICK = '/var/lib/hekafs/bricks/*/.hekafs';
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'a server gets the files that it lacks, though it is not blamed for their directory',
+	'heals missing files on a server that is not blamed for their directory',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -17,7 +20,7 @@ nativeTest(
 		await h3.partition();
 		await untilSentinel(h1, 'degraded', true);
 		await h1.shell(`cd ${IN_MOUNT}/d && echo 1 >missing && rm replaced && echo new >replaced`);
-		// As after a heal of the directory that has passed over these names.
+		// Simulates a directory heal that skipped these names.
 		for (const host of [h1, h2]) await host.shell(`setfattr -x trusted.afr.cfs-${uuid} ${IN_BRICK}/d`);
 		await h3.healNet();
 		await cluster.untilWhole();

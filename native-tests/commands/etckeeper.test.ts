@@ -1,4 +1,4 @@
-/** The hook that keeps `/etc/hekafs` out of a repository of `/etc`: packaging/etckeeper-ignore, run as etckeeper does. */
+/** Runs packaging/etckeeper-ignore as etckeeper does. The hook keeps `/etc/hekafs` out of a repository of `/etc`. */
 import {mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -15,7 +15,7 @@ const METADATA = [
 	"maybe chmod 0755 'hekafs'",
 ];
 
-test('git follows nothing below the mount point, whatever it did before, and again after a removal', async t => {
+test('the hook untracks and ignores everything under the mount point, and --remove undoes the ignore rule', async t => {
 	const etc = mkdtempSync(join(tmpdir(), 'hekafs-etc-'));
 	t.teardown(() => rmSync(etc, {recursive: true}));
 	const read = (name: string): string => readFileSync(join(etc, name), 'utf8');
@@ -29,7 +29,7 @@ test('git follows nothing below the mount point, whatever it did before, and aga
 	await run([HOOK]);
 	for (const directory of ['hekafs/keys', 'default']) mkdirSync(join(etc, directory), {recursive: true});
 	for (const name of ['hekafs/keys/one', 'default/hekafs', 'other']) writeFileSync(join(etc, name), 'text\n');
-	// An admin's own line, without an end.
+	// An admin's own line, without a trailing newline.
 	writeFileSync(join(etc, '.gitignore'), '*.old');
 	await git('init', '-q');
 	await git('add', '-A');

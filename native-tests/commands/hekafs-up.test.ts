@@ -1,4 +1,4 @@
-/** `./hekafs-up` on a host of its own: up, again, down, up with the data as it was, purge; and what it refuses. */
+/** Tests `./hekafs-up` on lab hosts: start, rerun, --down, restart with existing data, --purge, and refusals. */
 import {join} from 'node:path';
 import {filesystemAt} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -8,9 +8,9 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {type CommandResult} from '../support/run-command.ts';
 
 const command = join(repositoryPath, 'hekafs-up');
-// /usr/local/bin is the machine's.
+// /usr/local/bin is shared with the machine.
 const BIN = '/mnt/bin';
-/** Both keep others' tools away from the mount. */
+/** HOOKS and UPDATEDB keep etckeeper and updatedb out of the mount. */
 const HOOKS = '/etc/etckeeper';
 const PROGRAM = '/var/lib/hekafs/program/dist/bin';
 const UPDATEDB = '/etc/systemd/system/plocate-updatedb.service.d/hekafs.conf';
@@ -18,98 +18,103 @@ const UPDATEDB = '/etc/systemd/system/plocate-updatedb.service.d/hekafs.conf';
 const hekafsUp = (host: Host, ...args: readonly string[]): Promise<CommandResult> =>
 	host.exec([command, '--bin-dir', BIN, ...args]);
 
-/** As the admin types it in the clone, with the commands that hekafs-up has linked. */
+/** Runs a command line in the clone, with the commands linked by hekafs-up in PATH. */
 const inClone = (host: Host, line: string): Promise<CommandResult> =>
 	host.exec(['bash', '-c', `cd "$0"; ${line}`, repositoryPath], {
 		env: {PATH: `${BIN}:${process.env['PATH'] ?? ''}`},
 	});
 
-/** Runs in a chroot that shares the host's process ids and /run, with the command line of one of our GlusterFS processes. */
+/** An unrelated process that looks like a HekaFS GlusterFS process. Its chroot shares the host's PIDs and /run. */
 const STRANGER = `mkdir /mnt/root && cd /mnt/root && mkdir usr run && mount --bind /usr usr && mount --bind /run run &&
 cp -a /bin /lib /lib64 . && cp /usr/bin/dash glusterfs &&
 exec chroot . /glusterfs -c 'echo ready; while :; do sleep 1; done' -p /run/hekafs/stranger.pid`;
 
-/** What runs in the host apart from init. */
+/** Lists the host's processes except init. */
 const daemons = (host: Host): string[] =>
 	host
 		.processes()
 		.filter(({pid, argv}) => pid !== 1 && argv[0] !== 'sleep' && argv[0] !== '')
 		.map(({argv}) => argv.join(' '));
 
-nativeTest([...LAB, 'fuse', 'gluster', 'attr'], 'up, again, down, up with the same data, purge', async t => {
-	await using lab = await Lab.up(1);
-	const h1 = lab.host(1);
-	await h1.run(['rmdir', '/etc/hekafs']);
-	await h1.run(['git', 'init', '-q', '/etc']);
-	const first = await hekafsUp(h1);
-	t.is(first.exitCode, 0, first.stdout + first.stderr);
-	t.is(filesystemAt(h1, '/etc/hekafs'), 'fuse.hekafs');
-	t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
-	const tenants =
-		'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
-	t.is((await inClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
-	t.regex((await inClone(h1, 'hfs_config heal')).stdout, /^healthy/);
-	await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
+nativeTest(
+	[...LAB, 'fuse', 'gluster', 'attr'],
+	'hekafs-up is idempotent, --down retains the data and --purge deletes it',
+	async t => {
+		await using lab = await Lab.up(1);
+		const h1 = lab.host(1);
+		await h1.run(['rmdir', '/etc/hekafs']);
+		await h1.run(['git', 'init', '-q', '/etc']);
+		const first = await hekafsUp(h1);
+		t.is(first.exitCode, 0, first.stdout + first.stderr);
+		t.is(filesystemAt(h1, '/etc/hekafs'), 'fuse.hekafs');
+		t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
+		const tenants =
+			'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
+		t.is((await inClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
+		t.regex((await inClone(h1, 'hfs_config heal')).stdout, /^healthy/);
+		await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
 
-	t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
-	t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
+		t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
+		t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
 
-	const second = await hekafsUp(h1);
-	t.is(second.exitCode, 0, second.stdout + second.stderr);
-	for (const done of [
-		/glusterd: runs already/,
-		/hekafsd: runs already/,
-		/one already/,
-		/initial values: there/,
-	])
-		t.regex(second.stdout, done);
+		const second = await hekafsUp(h1);
+		t.is(second.exitCode, 0, second.stdout + second.stderr);
+		for (const done of [
+			/glusterd: runs already/,
+			/hekafsd: runs already/,
+			/one already/,
+			/initial values: there/,
+		])
+			t.regex(second.stdout, done);
 
-	// What runs is a copy, so that no build takes away what hekafsd still has to load. This one becomes another build.
-	const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
-	await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
-	await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
-	const newer = await hekafsUp(h1);
-	t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
-	t.regex(newer.stdout, /went over to this build/);
-	t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
-	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+		// hekafsd runs from a copy, so that a rebuild cannot remove files that it loads later. Editing the copy simulates an
+		// older build.
+		const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
+		await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
+		await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
+		const newer = await hekafsUp(h1);
+		t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
+		t.regex(newer.stdout, /went over to this build/);
+		t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
+		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
 
-	await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
-	t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
+		await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
+		t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
 
-	const down = await hekafsUp(h1, '--down');
-	t.is(down.exitCode, 0, down.stdout + down.stderr);
-	t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
-	t.deepEqual(daemons(h1), []);
-	t.is(filesystemAt(h1, '/etc/hekafs'), null);
-	for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
-		t.false(await h1.exists(gone), gone);
+		const down = await hekafsUp(h1, '--down');
+		t.is(down.exitCode, 0, down.stdout + down.stderr);
+		t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
+		t.deepEqual(daemons(h1), []);
+		t.is(filesystemAt(h1, '/etc/hekafs'), null);
+		for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
+			t.false(await h1.exists(gone), gone);
 
-	t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
+		t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
 
-	await using stranger = await h1.spawn(['sh', '-c', STRANGER]);
-	await stranger.waitForOutput(/ready/);
-	const again = await hekafsUp(h1);
-	t.is(again.exitCode, 0, again.stdout + again.stderr);
-	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
-	t.true(stranger.running(), 'hekafsd ended a process of a chroot');
+		await using stranger = await h1.spawn(['sh', '-c', STRANGER]);
+		await stranger.waitForOutput(/ready/);
+		const again = await hekafsUp(h1);
+		t.is(again.exitCode, 0, again.stdout + again.stderr);
+		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+		t.true(stranger.running(), 'hekafsd must not kill a process in a chroot');
 
-	const purge = await hekafsUp(h1, '--down', '--purge');
-	t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
-	t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
-	t.true(stranger.running(), '--down ended a process of a chroot');
-	stranger.signal('SIGKILL');
-	await stranger.exited;
-	t.deepEqual(daemons(h1), []);
-	t.deepEqual(
-		(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
-		null,
-	);
-});
+		const purge = await hekafsUp(h1, '--down', '--purge');
+		t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
+		t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
+		t.true(stranger.running(), '--down must not kill a process in a chroot');
+		stranger.signal('SIGKILL');
+		await stranger.exited;
+		t.deepEqual(daemons(h1), []);
+		t.deepEqual(
+			(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
+			null,
+		);
+	},
+);
 
 nativeTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
-	'a second instance runs beside the first, each --down ends its own, and a glusterd that ran before is left running',
+	'two instances run side by side, and --down stops only its own instance and not a preexisting glusterd',
 	async t => {
 		await using lab = await Lab.up(1, {glusterd: true});
 		const h1 = lab.host(1);
@@ -130,7 +135,7 @@ nativeTest(
 		await h1.run(['ln', '-s', '/mnt', '/srv/link']);
 		t.is((await hekafsUp(h1)).exitCode, 0);
 		const second = await hekafsUp(h1, ...other);
-		// The second one finds the first one's filesystem only when it is asked for at the same port: it founds its own.
+		// The second instance uses other ports, so it does not find the first filesystem and bootstraps its own.
 		t.is(second.exitCode, 0, second.stdout + second.stderr);
 		await h1.writeFile('/mnt/etc/of', 'second\n');
 		t.false(await h1.exists('/etc/hekafs/of'));
@@ -147,7 +152,7 @@ nativeTest(
 
 nativeTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
-	'further machines join with the printed commands, whether probed before or after hekafs-up',
+	'more machines join with the printed commands, whether probed before or after hekafs-up',
 	async t => {
 		await using lab = await Lab.up(3);
 		const [h1, h2, h3] = [lab.host(1), lab.host(2), lab.host(3)];
@@ -177,14 +182,14 @@ nativeTest(
 	},
 );
 
-nativeTest(LAB, 'what the machine lacks and wrong arguments are refused with what to do', async t => {
+nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a remedy', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
 	const refused = async (argv: readonly string[], exitCode: number, text: RegExp): Promise<void> => {
 		const result = await h1.exec(argv);
 		t.is(result.exitCode, exitCode, result.stderr);
 		t.regex(result.stderr, text);
-		t.regex(result.stderr, /\n {2}\S/, 'a second line says what to do');
+		t.regex(result.stderr, /\n {2}\S/, 'the second line is a remedy');
 	};
 	await refused([command, '--wrong'], 2, /unknown option '--wrong'/);
 	await refused([command, '--state'], 2, /--state needs a value/);
@@ -199,7 +204,7 @@ nativeTest(LAB, 'what the machine lacks and wrong arguments are refused with wha
 		7,
 		/\/dev\/fuse is missing/,
 	);
-	// For other processors than x86_64 there is none to bring.
+	// A bundled Node.js is available only for x86_64.
 	await h1.shell(
 		`mkdir /run/old && cd /run/old && printf '#!/bin/sh\\necho v18.19.0\\n' >node &&
 		printf '#!/bin/sh\\n[ $1 = -m ] && echo aarch64 || echo Linux\\n' >uname && chmod +x node uname`,

@@ -1,4 +1,4 @@
-/** The installation of packages and modules (`scripts/install.sh`), with stand-ins for dpkg-query, apt-cache, apt-get and npm. */
+/** Tests `scripts/install.sh` with stubs for dpkg-query, apt-cache, apt-get and npm. */
 import {chmod, mkdir, mkdtemp, readFile, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -8,13 +8,13 @@ import {runCommand, type CommandResult} from '../support/run-command.ts';
 
 interface Sandbox extends AsyncDisposable {
 	readonly directory: string;
-	/** Runs bash text after scripts/install.sh was read, with the stand-ins first in PATH. */
+	/** Runs a bash script after sourcing scripts/install.sh, with the stubs first in PATH. */
 	bash(text: string): Promise<CommandResult>;
-	/** The commands that the stand-ins were called with, one a line. */
+	/** Returns the calls of the stubs, one per line. */
 	calls(): Promise<string>;
 }
 
-/** Stand-ins by program name: the text of a shell script in which `$log` is where calls are noted. */
+/** Creates a sandbox. `stubs` maps a program name to a shell script, in which `$log` is the call log. */
 const sandbox = async (standIns: Readonly<Record<string, string>>): Promise<Sandbox> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-install-'));
 	await mkdir(join(directory, 'bin'));
@@ -47,7 +47,7 @@ nativeTest([], 'versions are compared as numbers', async t => {
 	t.is((await box.bash(answers)).exitCode, 0);
 });
 
-nativeTest([], 'where Node.js is too old, the pinned one is fetched and used', async t => {
+nativeTest([], 'downloads and uses the pinned Node.js if the installed one is too old', async t => {
 	await using box = await sandbox({
 		node: 'echo v18.20.4',
 		'dpkg-query': 'printf installed',
@@ -59,7 +59,7 @@ nativeTest([], 'where Node.js is too old, the pinned one is fetched and used', a
 	t.is((await box.calls()).split('npm ci').length - 1, 1);
 });
 
-nativeTest([], "npm's own words say why the pinned one can't be fetched", async t => {
+nativeTest([], "shows npm's error if the pinned Node.js cannot be downloaded", async t => {
 	await using box = await sandbox({
 		npm: 'case "$*" in *--silent*) ;; *) echo "no way to the registry" >&2 ;; esac; exit 1',
 	});
@@ -69,19 +69,15 @@ nativeTest([], "npm's own words say why the pinned one can't be fetched", async 
 	t.regex(result.stderr, /no way to the registry\n.*npm ci failed/);
 });
 
-nativeTest(
-	['root'],
-	'only the missing package is installed, and the lists are not fetched when apt knows it',
-	async t => {
-		await using box = await sandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': ''});
-		const result = await box.bash('install_packages; echo "installed: $installed_packages"');
-		t.is(result.stdout, 'installing attr\ninstalled: attr\n');
-		const calls = (await box.calls()).split('\n').filter(line => line.startsWith('apt-get'));
-		t.deepEqual(calls, ['apt-get install -y -q --no-install-recommends attr']);
-	},
-);
+nativeTest(['root'], 'installs only the missing package, without apt-get update if apt knows it', async t => {
+	await using box = await sandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': ''});
+	const result = await box.bash('install_packages; echo "installed: $installed_packages"');
+	t.is(result.stdout, 'installing attr\ninstalled: attr\n');
+	const calls = (await box.calls()).split('\n').filter(line => line.startsWith('apt-get'));
+	t.deepEqual(calls, ['apt-get install -y -q --no-install-recommends attr']);
+});
 
-nativeTest(['root'], 'nothing is called when nothing is missing', async t => {
+nativeTest(['root'], 'does not call apt when no package is missing', async t => {
 	await using box = await sandbox({'dpkg-query': 'printf installed', 'apt-cache': KNOWN, 'apt-get': ''});
 	t.is((await box.bash('install_packages')).stdout, '');
 	t.notRegex(await box.calls(), /apt-/);
@@ -89,7 +85,7 @@ nativeTest(['root'], 'nothing is called when nothing is missing', async t => {
 
 nativeTest(
 	['root'],
-	'the lists are fetched when apt does not know a package, and again when they are too old',
+	'runs apt-get update when apt does not know a package or its lists are stale',
 	async t => {
 		await using unknown = await sandbox({
 			'dpkg-query': ATTR_MISSING,
@@ -108,7 +104,7 @@ nativeTest(
 	},
 );
 
-nativeTest(['root'], 'an installation that fails says what and what to do', async t => {
+nativeTest(['root'], 'a failed installation names the package and a remedy', async t => {
 	await using box = await sandbox({'dpkg-query': ATTR_MISSING, 'apt-cache': KNOWN, 'apt-get': 'exit 100'});
 	const result = await box.bash('install_packages');
 	t.is(result.exitCode, 7);
@@ -117,9 +113,9 @@ nativeTest(['root'], 'an installation that fails says what and what to do', asyn
 
 nativeTest(
 	[],
-	'npm ci runs when a module of package-lock.json is missing or another version, and only then',
+	'runs npm ci only when a module of package-lock.json is missing or has another version',
 	async t => {
-		// npm notes what it installed in a lock file of its own, without what this machine can't use.
+		// npm records what it installed in its own lock file, omitting packages for other platforms.
 		await using box = await sandbox({
 			npm: `mkdir -p node_modules && sed 's/"other-system"/"nowhere"/' package-lock.json >node_modules/.package-lock.json`,
 		});
@@ -157,5 +153,5 @@ nativeTest([], 'compiled files without a source are removed before a build', asy
 	t.is((await runCommand([], ['ls', join(box.directory, 'dist/src')])).stdout, 'kept.js\n');
 	const calls = await box.calls();
 	t.is((await box.bash('build')).exitCode, 0);
-	t.is(await box.calls(), calls, 'a build that is current is not repeated');
+	t.is(await box.calls(), calls, 'an up-to-date build is not repeated');
 });

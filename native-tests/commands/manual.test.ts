@@ -1,4 +1,4 @@
-/** The manual pages as man(1) shows them: rendered without a warning. A machine without man fails this test. */
+/** Checks that man(1) renders the manual pages without warnings. Fails on a machine without man. */
 import {mkdtemp, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -8,7 +8,7 @@ import {runCommand} from '../support/run-command.ts';
 
 const pages = manualPages();
 
-test('there are the pages of both programs and of the filesystem', t => {
+test('both programs and the filesystem have a manual page', t => {
 	for (const name of ['hekafsd.8', 'hfs_config.8', 'hekafs.7']) t.true(pages.has(name), name);
 });
 
@@ -29,7 +29,7 @@ for (const [name, roff] of pages) {
 		const {shown, warnings} = await render(roff);
 		t.is(warnings, '');
 		t.regex(shown, /hekafs\(7\)|hekafsd\(8\)/);
-		// The check itself: a request that does not exist is warned about.
+		// Control: an unknown roff request does produce a warning.
 		t.not((await render(`${roff}.nosuchrequest\n`)).warnings, '');
 	});
 }

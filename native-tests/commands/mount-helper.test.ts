@@ -1,4 +1,4 @@
-/** `mount -t hekafs`: the helper of mount(8), with the daemon of this clone in the place of the installed one. */
+/** Tests the mount(8) and umount(8) helpers with this clone's daemon instead of the installed one. */
 import {spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {chmodSync, mkdirSync, writeFileSync} from 'node:fs';
@@ -10,7 +10,7 @@ import {type CommandResult} from '../support/run-command.ts';
 
 const helper = path.join(repositoryPath, 'packaging/mount.hekafs');
 
-/** Runs the helper for a daemon whose paths are the test's own, as mount(8) would. */
+/** Runs the mount helper for a test daemon, as mount(8) would. */
 const mount = async (daemon: LocalDaemon, ...args: readonly string[]): Promise<CommandResult> => {
 	const program = path.join(daemon.directory, 'hekafsd');
 	writeFileSync(program, `#!/bin/sh\nexec "${process.execPath}" "${hekafsdPath}" "$@"\n`);
@@ -20,7 +20,7 @@ const mount = async (daemon: LocalDaemon, ...args: readonly string[]): Promise<C
 	});
 };
 
-/** The helper of umount(8), with the hfs_config of this clone. */
+/** Runs the umount helper with this clone's hfs_config. */
 const umount = async (daemon: LocalDaemon): Promise<CommandResult> => {
 	const program = path.join(daemon.directory, 'hfs_config');
 	writeFileSync(program, `#!/bin/sh\nexec "${process.execPath}" "${hfsConfigPath}" "$@"\n`);
@@ -30,7 +30,7 @@ const umount = async (daemon: LocalDaemon): Promise<CommandResult> => {
 	});
 };
 
-/** The flags of the test's daemon as mount options. */
+/** Converts the test daemon's flags to mount options. */
 const options = (daemon: LocalDaemon): string => {
 	const flags = daemon.flags();
 	return flags
@@ -40,28 +40,24 @@ const options = (daemon: LocalDaemon): string => {
 		.join(',');
 };
 
-nativeTest(
-	['root', 'fuse'],
-	'mounts with options as in fstab, is undone by umount, and mounts again',
-	async t => {
-		await using daemon = new LocalDaemon();
-		for (let round = 0; round < 2; round++) {
-			const mounted = await mount(daemon, '-n', '-o', `rw,_netdev,x-systemd.automount,${options(daemon)}`);
-			t.is(mounted.exitCode, 0, mounted.stderr);
-			t.is(daemon.mountedType(), 'fuse.hekafs');
-			t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
-			const again = await mount(daemon, '-o', options(daemon));
-			t.is(again.exitCode, 32);
-			t.regex(again.stderr, /runs already/);
-			const unmounted = await umount(daemon);
-			t.is(unmounted.exitCode, 0, unmounted.stderr);
-			t.is(daemon.mountedType(), undefined);
-			t.is((await daemon.hfs('status')).exitCode, 5, 'hekafsd has ended');
-		}
-	},
-);
+nativeTest(['root', 'fuse'], 'mounts with fstab options, unmounts, and mounts again', async t => {
+	await using daemon = new LocalDaemon();
+	for (let round = 0; round < 2; round++) {
+		const mounted = await mount(daemon, '-n', '-o', `rw,_netdev,x-systemd.automount,${options(daemon)}`);
+		t.is(mounted.exitCode, 0, mounted.stderr);
+		t.is(daemon.mountedType(), 'fuse.hekafs');
+		t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
+		const again = await mount(daemon, '-o', options(daemon));
+		t.is(again.exitCode, 32);
+		t.regex(again.stderr, /runs already/);
+		const unmounted = await umount(daemon);
+		t.is(unmounted.exitCode, 0, unmounted.stderr);
+		t.is(daemon.mountedType(), undefined);
+		t.is((await daemon.hfs('status')).exitCode, 5, 'hekafsd has exited');
+	}
+});
 
-nativeTest(['root', 'fuse'], 'what it can not do it refuses with the codes of mount(8)', async t => {
+nativeTest(['root', 'fuse'], 'rejects unsupported options with the exit codes of mount(8)', async t => {
 	await using daemon = new LocalDaemon();
 	const refused = async (list: string, message: RegExp): Promise<void> => {
 		const result = await mount(daemon, '-o', list);
@@ -91,12 +87,12 @@ nativeTest(['root', 'fuse'], 'the unmount helper leaves another daemon alone', a
 
 nativeTest(
 	['root', 'fuse', 'autofs'],
-	'an automount: the first use mounts, through the process group of who automounts',
+	"an automount mounts on first access, from the automounter's process group",
 	async t => {
 		await using daemon = new LocalDaemon();
 		writeFileSync(path.join(daemon.backing, 'file'), 'inside\n');
 		mkdirSync(daemon.mountpoint);
-		// `mount` writes the stand-in for the installed program.
+		// `mount` writes the wrapper script that replaces the installed hekafsd.
 		await mount(daemon, '-f');
 		const script = path.join(repositoryPath, 'native-tests/support/automount.py');
 		const program = path.join(daemon.directory, 'hekafsd');

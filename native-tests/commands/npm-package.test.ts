@@ -1,4 +1,6 @@
-/** The file of `npm pack`: installed without a registry it has commands and manual pages; its script sets up systemd and mount(8). */
+/**
+ * The `npm pack` tarball installs offline with commands and manual pages, and its script sets up systemd and mount(8).
+ */
 import {existsSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -8,17 +10,17 @@ import {repositoryPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/run-command.ts';
 
-/** npm takes some seconds where nothing else runs. */
+/** npm takes several seconds even on an idle machine. */
 const LIMIT = {timeoutMs: 120_000};
 
 nativeTest(
 	['root', 'fuse'],
-	'npm pack, npm install -g without a registry, install-units, mount, umount',
+	'the npm package installs offline, and its units and mount helpers work',
 	async t => {
 		const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-npm-'));
 		t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 		const at = (...names: readonly string[]): string => path.join(directory, ...names);
-		// The build has been made; scripts of npm would make it again.
+		// The build already exists, and npm's scripts would repeat it.
 		const packed = await runOrThrow(
 			[],
 			['npm', 'pack', '--ignore-scripts', '--silent', '--pack-destination', directory],
@@ -68,17 +70,17 @@ nativeTest(
 
 		await runOrThrow([], [script, '--remove'], {env: {...env, DESTDIR: at('root')}});
 		t.false(existsSync(at('root/sbin/mount.hekafs')));
-		t.true(existsSync(at('root/etc/hekafs.conf')), 'settings stay');
+		t.true(existsSync(at('root/etc/hekafs.conf')), 'the settings file is retained');
 	},
 );
 
-/** No systemd runs in a host, and /usr is the machine's. The programs in /run/bin only note how they are called. */
+/** A lab host runs no systemd and shares /usr with the machine. The stubs in /run/bin only log their calls. */
 const STAND_INS = `mkdir -p /run/systemd/system /run/bin /run/upper /run/work &&
 mount -t overlay -o lowerdir=/usr,upperdir=/run/upper,workdir=/run/work overlay /usr && cd /run/bin &&
 printf '#!/bin/sh\\necho "\${0##*/} $*" >>/run/calls\\n' >systemctl && chmod 755 systemctl &&
 cp systemctl hekafsd && cp systemctl hfs_config`;
 
-nativeTest(LAB, 'install-units reloads a service that still runs the version before', async t => {
+nativeTest(LAB, 'install-units reloads a service that still runs the previous version', async t => {
 	await using lab = await Lab.up(1);
 	const h1 = lab.host(1);
 	await h1.shell(STAND_INS);
@@ -88,10 +90,10 @@ nativeTest(LAB, 'install-units reloads a service that still runs the version bef
 		await h1.readFile('/run/calls'),
 		'hekafsd --version\nsystemctl daemon-reload\nsystemctl reload hekafsd.service\nhfs_config status --json\n',
 	);
-	// The Debian package takes its place.
+	// Simulates the Debian package replacing the npm installation.
 	await h1.shell('rm /run/calls; mkdir -p /usr/lib/hekafs/bin; touch /usr/lib/hekafs/bin/node');
 	await h1.run([path.join(repositoryPath, 'packaging/install-units'), '--remove'], {env});
-	t.true(await h1.exists('/sbin/mount.hekafs'), 'it is that of the package');
+	t.true(await h1.exists('/sbin/mount.hekafs'), "the Debian package's helper is retained");
 	t.false(await h1.exists('/etc/systemd/system/hekafsd.service'));
 	t.is(await h1.readFile('/run/calls'), 'systemctl daemon-reload\nsystemctl try-restart hekafsd.service\n');
 });

@@ -1,11 +1,14 @@
-/** hfs_config support-bundle: what helps is inside; secrets that were planted in every place that is read, or near it, are not. */
+/**
+ * `hfs_config support-bundle` collects diagnostics and omits secrets, which this test plants in and near every source
+ * it reads.
+ */
 import {Cluster, config, ROOT} from '../support/cluster.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-/** Each in a place of its own; if one comes out, its name tells where. */
+/** Each secret is planted in one place, so a leaked value identifies its source. */
 const PLANTED = {
 	content: 'planted-content-4711',
 	name: 'planted-name',
@@ -33,7 +36,7 @@ const GLUSTER_LOG = [
 	'',
 ].join('\n');
 
-/** A validator that quotes what it refuses, and a hook that names the files that it is told of. */
+/** A validator that quotes the rejected content, and a hook that prints the changed paths. */
 const PLUGINS = `mkdir -p /etc/hekafs.d/hooks.d && cd /etc/hekafs.d
 printf '#!/bin/sh\n# hekafs-paths: ${PLANTED.name}/*.json\necho "not ${PLANTED.refused}"; exit 1\n' > json
 printf '#!/bin/sh\n# hekafs-paths: ${PLANTED.name}/**\necho ${PLANTED.said}; tr "\\0" " "; exit 1\n' > hooks.d/reload
@@ -41,7 +44,7 @@ chmod 755 . json hooks.d hooks.d/reload`;
 
 nativeTest(
 	NEEDS,
-	'a support bundle helps, and holds nothing secret; it is made without hekafsd, too',
+	'a support bundle has diagnostics and no secrets, with or without a running hekafsd',
 	async t => {
 		await using cluster = await Cluster.serving(1, 1, {env: {DB_PASSWORD: PLANTED.environment}});
 		const h1 = cluster.host(1);
@@ -51,7 +54,7 @@ nativeTest(
 		await h1.shell(PLUGINS);
 		const said = async (text: string): Promise<void> => {
 			await waitFor(() => cluster.daemon(h1).output().includes(text), {
-				what: `hekafsd says ${text}`,
+				what: `hekafsd logs ${text}`,
 			});
 		};
 		await said('validator json looks at');
@@ -72,7 +75,7 @@ nativeTest(
 		const token = (await config(h1, 'token')).trim();
 		const pem = await h1.readFile('/var/lib/hekafs/node.pem');
 		const keyLines = /PRIVATE KEY-----\n([^]+?)\n-----END/.exec(pem)![1]!.split('\n');
-		// Both have got into a log by mistake.
+		// Simulates the token and the key leaking into a log.
 		await h1.shell('cat >> /var/log/hekafs/hekafsd.log', [], {
 			input: [token, pem].map(text => `2026-01-02T03:04:05.000Z hekafsd: ${text}\n`).join(''),
 		});

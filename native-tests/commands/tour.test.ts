@@ -1,4 +1,4 @@
-/** docs/TOUR.md, run as it stands: a new admin's three nodes, from the first command to the repaired cluster. Then what README shows of them. */
+/** Runs docs/TOUR.md verbatim on three fresh nodes, then the README's example session on the same nodes. */
 import {newAdmins} from '../support/admin.ts';
 import {commandsOf} from '../support/documented.ts';
 import {compare, compareAll} from '../support/follow.ts';
@@ -7,13 +7,13 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 const UNTIL_NO_QUORUM =
 	'timeout 60 sh -c "until grep -q no-quorum /etc/hekafs/.hekafs/reason; do sleep 0.2; done"';
 
-nativeTest([...LAB, 'gluster', 'zstd'], 'every command of the tour does what the tour shows', async t => {
+nativeTest([...LAB, 'gluster', 'zstd'], 'every command in the tour prints the documented output', async t => {
 	await using admins = await newAdmins(3);
 	await compareAll(t, admins, 'docs/TOUR.md');
 
 	const shown = commandsOf('README.md').filter(({heading}) => heading === 'In use');
 	t.is(shown.length, 4, 'a write, a read, a refused write, the reason');
-	// A shell that is not interactive adds the line to what it says of an error.
+	// A non-interactive shell would add the line number to its error messages.
 	const typed = (name: string | null) => {
 		const admin = admins.on(name ?? 'h1');
 		return {...admin, bash: (line: string) => admin.bash(`bash -ic '${line}'`)};

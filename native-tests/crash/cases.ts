@@ -1,6 +1,6 @@
-/** What is tried: each step of each change, each kind of crash, before the step. Pure. */
+/** Enumerates the crash cases: every fault before every step of every change. Pure. */
 
-/** The changes of the server set, in terms of hosts: h3 joins {h1,h2} or leaves {h1,h2,h3}; h1 founds. */
+/** The server set changes: h1 bootstraps, h3 joins {h1,h2}, or h3 leaves {h1,h2,h3}. */
 export const SET_CHANGES = ['found', 'join', 'retire'] as const;
 type SetChange = (typeof SET_CHANGES)[number];
 
@@ -35,14 +35,17 @@ const ISSUER_FAULTS = {
 export const FAULTS = {...SET_FAULTS, ...ISSUER_FAULTS} as const;
 export type Fault = keyof typeof FAULTS;
 
-/** The kinds of a plan's steps, in order, as the acting hekafsd logged them. */
+/** The step kinds of each change, in the order in which the acting hekafsd logged them. */
 export type Plans = Readonly<Record<SetChange, readonly string[]>>;
 
 export interface Case {
 	readonly change: ChangeName;
-	/** The step before which the crash comes, from 1; one more than there are steps: after the last. */
+	/**
+	 * The 1-based number of the step before which the fault is injected. The step count plus one means after the last
+	 * step.
+	 */
 	readonly point: number;
-	/** What the plan calls that step; for a change of the keyring, the pause point. */
+	/** The step's kind, or the pause point for a keyring change. */
 	readonly step: string;
 	readonly fault: Fault;
 }
@@ -50,20 +53,22 @@ export interface Case {
 export const caseName = ({change, point, step, fault}: Case): string =>
 	`${change}, ${isKeyChange(change) ? `at ${step}` : `before step ${point} (${step})`}: ${FAULTS[fault]}`;
 
-/** The places of a plan. After step N is before step N+1, nothing lies between them; the last one is after all steps. */
+/**
+ * Returns the crash points of a plan: before each step, and after the last. "After step N" equals "before step N+1".
+ */
 const pointsOf = (steps: readonly string[]): ReadonlyArray<readonly [number, string]> => [
 	...steps.map((step, i) => [i + 1, step] as const),
 	[steps.length + 1, 'end'],
 ];
 
-/** Every crash during a change of the keyring. */
+/** All crash cases for keyring changes. */
 export const KEY_CASES: readonly Case[] = KEY_CHANGES.flatMap(change => {
 	const faults: Fault[] = ['kill-acting', 'power-off-acting'];
 	if (change === 'join-cluster') faults.push(...(Object.keys(ISSUER_FAULTS) as Fault[]));
 	return KEY_POINTS[change].flatMap((step, i) => faults.map(fault => ({change, point: i + 1, step, fault})));
 });
 
-/** Every crash during a change of the server set. */
+/** Returns all crash cases for server set changes. */
 export const enumerate = (plans: Plans): readonly Case[] =>
 	SET_CHANGES.flatMap(change =>
 		pointsOf(plans[change]).flatMap(([point, step]) =>
@@ -71,7 +76,7 @@ export const enumerate = (plans: Plans): readonly Case[] =>
 		),
 	);
 
-/** Uniform numbers below 1 from a seed (mulberry32). */
+/** Returns a seeded generator of uniform numbers in [0, 1) (mulberry32). */
 export const randomFrom = (seed: number): (() => number) => {
 	let state = seed >>> 0;
 	return () => {
@@ -83,7 +88,7 @@ export const randomFrom = (seed: number): (() => number) => {
 	};
 };
 
-/** The cases in an order that the seed decides. */
+/** Returns the cases in a pseudo-random order determined by the seed. */
 export const shuffled = (cases: readonly Case[], seed: number): Case[] => {
 	const random = randomFrom(seed);
 	return cases
@@ -92,7 +97,7 @@ export const shuffled = (cases: readonly Case[], seed: number): Case[] => {
 		.map(({one}) => one);
 };
 
-/** The steps of the plan that was carried out, from the log of the acting hekafsd. */
+/** Extracts the step kinds of the last executed plan from the acting hekafsd's log. */
 export const stepsInLog = (log: string): readonly string[] => {
 	const found = [...log.matchAll(/step (\d+) of (\d+), (\w+):/g)];
 	const last = found.at(-1);

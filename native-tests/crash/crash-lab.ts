@@ -1,4 +1,4 @@
-/** Three hosts on which one crash after another is tried; between two of them the server set is put back. */
+/** Three hosts on which crash cases run in sequence. The server set is restored between cases. */
 import {join as joinPath} from 'node:path';
 import {type Credentials, readCredentials} from '../../src/keys/key-store.ts';
 import {Cluster, config, joinAll, ROOT, SENTINELS, untilSentinel, type Status} from '../support/cluster.ts';
@@ -7,20 +7,20 @@ import {type Host} from '../support/lab-host.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {type Case, type ChangeName, type Plans, stepsInLog} from './cases.ts';
 
-/** On each host; see src/util/pause-point.ts. */
+/** The pause point directory (HEKAFS_PAUSE_DIR) on each host. */
 export const PAUSE_DIRECTORY = '/run/pause';
-/** Of each host, when a case has failed. */
+/** Number of log lines shown per host when a case fails. */
 const LOGGED_LINES = 80;
 
 const sameUuids = (a: Status, b: Status): boolean =>
 	a.set?.epoch === b.set?.epoch &&
 	JSON.stringify(a.set?.servers.map(s => s.uuid)) === JSON.stringify(b.set?.servers.map(s => s.uuid));
 
-/** The set that all of them report, if it is one: null when none has any. */
+/** Returns the server set that all nodes report: null if none has a set, undefined if they disagree. */
 export const commonSet = (statuses: readonly Status[]): Status['set'] | undefined =>
 	statuses.every(status => sameUuids(status, statuses[0]!)) ? statuses[0]!.set : undefined;
 
-/** A `hfs_config` for each look would keep the machine busy; this file is what it would say. */
+/** Reads the status sentinel. Running `hfs_config` for each poll would load the machine. */
 const lookAt = async (host: Host): Promise<Status> =>
 	JSON.parse(await host.readFile(`${SENTINELS}/status`)) as Status;
 
@@ -28,7 +28,7 @@ const lookAt = async (host: Host): Promise<Status> =>
 export const credentialsOf = (host: Host): Credentials =>
 	readCredentials(joinPath(host.directory, 'var/lib/hekafs'))!;
 
-/** What a brick blames others for, as attributes in hexadecimal. */
+/** Prints the AFR xattrs of every file with a pending heal on the host's brick. */
 const BLAMES = `cd /var/lib/hekafs/bricks || exit 0
 for gfid in */.glusterfs/indices/xattrop/*; do
 	brick=\${gfid%%/*} gfid=\${gfid##*/}
@@ -45,7 +45,7 @@ export class CrashLab implements AsyncDisposable {
 		this.cluster = cluster;
 	}
 
-	/** @param env further environment of each hekafsd */
+	/** Starts the lab. `env` has extra environment variables for each hekafsd. */
 	static async up(env: Readonly<Record<string, string>> = {}): Promise<CrashLab> {
 		const lab = new CrashLab(await Cluster.up(3, {env: {...env, HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}}));
 		for (const host of lab.hosts) await host.run(['mkdir', '-p', PAUSE_DIRECTORY]);
@@ -60,7 +60,7 @@ export class CrashLab implements AsyncDisposable {
 		return this.cluster.host(number);
 	}
 
-	/** Carries each change out once, undisturbed. @returns the steps that hekafsd says it took */
+	/** Runs each change once without faults and returns the steps that hekafsd logged. */
 	async learnPlans(): Promise<Plans> {
 		const [h1, h2, h3] = [this.host(1), this.host(2), this.host(3)];
 		const logOf = (host: Host): string => this.cluster.daemon(host).output();
@@ -76,7 +76,7 @@ export class CrashLab implements AsyncDisposable {
 		return {found, join, retire: stepsInLog(logOf(h3))};
 	}
 
-	/** Brings the cluster into the state before a change, by undisturbed changes. */
+	/** Brings the cluster into the initial state of a case, without injecting faults. */
 	async prepareFor({change, step}: Case): Promise<void> {
 		if (change === 'found') {
 			await this.#forgetEverything();
@@ -104,7 +104,7 @@ export class CrashLab implements AsyncDisposable {
 		for (const host of this.hosts) await untilSentinel(host, 'healthy', true);
 	}
 
-	/** The changes that need the least preparation now. */
+	/** Returns the changes that need the least preparation in the current state. */
 	async readyFor(): Promise<readonly ChangeName[]> {
 		const {set} = await lookAt(this.host(1));
 		if (set === null) return ['found'];
@@ -112,7 +112,7 @@ export class CrashLab implements AsyncDisposable {
 		return set.servers.length === 2 ? ['join', 'join-cluster'] : ['retire', 'remove', 'rotate-key'];
 	}
 
-	/** For who looks into a failure: the decisions that each hekafsd has logged lately, and what its brick blames others for. */
+	/** Returns diagnostics for a failed case: each hekafsd's recent log lines and its brick's blame xattrs. */
 	async evidence(): Promise<string> {
 		const texts = this.hosts.map(async host => {
 			const lines = this.cluster.daemon(host).output().split('\n');
@@ -139,7 +139,7 @@ export class CrashLab implements AsyncDisposable {
 		await this.cluster.start(host);
 	}
 
-	/** Off and on again, with glusterd and hekafsd. */
+	/** Powers a host off and on again, and starts glusterd and hekafsd. */
 	async powerCycle(host: Host, whileOff: () => Promise<void>): Promise<void> {
 		await host.powerOff();
 		await whileOff();
@@ -166,7 +166,7 @@ export class CrashLab implements AsyncDisposable {
 		await this.startDaemon(h3);
 	}
 
-	/** No config filesystem, as on the first day. */
+	/** Wipes the HekaFS state on all hosts. */
 	async #forgetEverything(): Promise<void> {
 		for (const host of this.hosts) {
 			await this.killDaemon(host);
@@ -181,7 +181,7 @@ export class CrashLab implements AsyncDisposable {
 	}
 }
 
-/** Every file below a directory of the overlay: name and first line. */
+/** Maps the name of each file in an overlay directory to its single line of content. */
 export const linesOf = async (host: Host, directory: string): Promise<ReadonlyMap<string, string>> => {
 	const {stdout} = await host.exec(['sh', '-c', 'cd "$1" && grep -H "" *', 'sh', `${ROOT}/${directory}`]);
 	return new Map(

@@ -1,4 +1,6 @@
-/** A sample of `npm run test:crash` that fits the tests' time, and its pure parts. HEKAFS_CRASH_SEED takes another sample. */
+/**
+ * Runs a short sample of `npm run test:crash` and unit-tests its pure parts. HEKAFS_CRASH_SEED selects another sample.
+ */
 import {readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
@@ -11,11 +13,11 @@ import {reliabilityText} from './reliability.ts';
 import {summarise} from './results.ts';
 import {resultLine, runSeries, type SeriesOptions} from './series.ts';
 
-/** Always the same sample, so that a change of ours is to blame when it fails; all cases are tried by `npm run test:crash`. */
+/** A fixed seed, so that a new failure points to a code change. `npm run test:crash` runs all cases. */
 const SEED = 642_361;
-/** No case but the first two begins later than this after the lab is up: one takes 10 to 40 s. */
+/** After the first two cases, none starts later than this. One case takes 10 to 40 s. */
 const SAMPLE_MS = 20_000;
-/** `npm run test:crash` has the bar; here other tests take the processors, and what is asked is whether it heals at all. */
+/** Generous, because other tests compete for the CPUs. `npm run test:crash` enforces the real limit. */
 const SETTLE_LIMIT_MS = 300_000;
 
 /** One case for each command: the point at which only the crashed node holds the latest change. */
@@ -25,13 +27,13 @@ test.beforeEach(t => t.timeout(1_200_000));
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'killed and powered off while the server set or the keyring changes: one set, one keyring, nothing lost, bricks identical',
+	'after crashes during server set and keyring changes, the nodes converge and no write is lost',
 	async t => {
 		const seed = Number(process.env['HEKAFS_CRASH_SEED'] ?? SEED);
 		t.log(`HEKAFS_CRASH_SEED=${seed}`);
 		await using lab = await CrashLab.up();
 		const all = enumerate(await lab.learnPlans());
-		// Founding is tried by the whole enumeration: putting everything back takes longer than the sample has.
+		// Bootstrap cases are left to the full run, because resetting the cluster takes longer than the sample may.
 		const cases = shuffled(all, seed).filter(one => one.change !== 'found');
 		const common: Pick<SeriesOptions, 'settleLimitMs' | 'seed' | 'onResult'> = {
 			settleLimitMs: SETTLE_LIMIT_MS,
@@ -61,11 +63,11 @@ nativeTest(
 
 const plans = {found: ['a'], join: ['a', 'b'], retire: ['a', 'b', 'c']};
 
-test('every place of every plan is tried with every fault, the place after the last step too', t => {
+test('enumerates every fault at every step of every plan, and after the last step', t => {
 	const all = enumerate(plans);
 	t.is(all.length, (2 + 3 + 4) * 5);
 	t.is(all.filter(one => one.change === 'join' && one.step === 'end' && one.point === 3).length, 5);
-	// A new step is covered by being there.
+	// A new step is covered automatically.
 	t.is(enumerate({...plans, found: ['a', 'new']}).filter(one => one.step === 'new').length, 5);
 });
 
@@ -76,7 +78,7 @@ test('the keyring cases cover every pause point in src/trust', t => {
 	t.deepEqual(Object.values(KEY_POINTS).flat().toSorted(), points.toSorted());
 });
 
-test('a run of keyring cases leaves the table of the server set as it is', t => {
+test('a run of keyring cases leaves the server set table unchanged', t => {
 	const setTable = '<!-- begin: written by npm run test:crash -->\nold\n<!-- end -->\n';
 	const result = {
 		tried: KEY_CASES[0]!,
@@ -95,7 +97,7 @@ test('a run of keyring cases leaves the table of the server set as it is', t => 
 	t.true(text.includes('| join-cluster | 16 | 1 | 1 | 0 | 1 | 1.0 s | 1.0 s |'));
 });
 
-test('a seed gives the same order again, another one another', t => {
+test('the order of cases is determined by the seed', t => {
 	const all = enumerate(plans);
 	t.deepEqual(shuffled(all, 7), shuffled(all, 7));
 	t.notDeepEqual(shuffled(all, 7), shuffled(all, 8));
@@ -103,14 +105,14 @@ test('a seed gives the same order again, another one another', t => {
 	t.deepEqual(names(shuffled(all, 7)), names(all));
 });
 
-test('the steps of a plan are those of its last whole run in the log', t => {
+test('parses the steps of the last complete plan in the log', t => {
 	const log = 'x step 1 of 2, lock: take\nx step 2 of 2, unlock: give\nstep 1 of 1, adopt: mount\n';
 	t.deepEqual(stepsInLog(log), ['adopt']);
 	t.throws(() => stepsInLog('step 2 of 2, unlock: give'), {message: /not all/});
 	t.throws(() => stepsInLog(''), {message: /no step/});
 });
 
-test('a ledger promises what was acknowledged, and nothing of what was only tried', t => {
+test('a ledger guarantees acknowledged operations but not attempted ones', t => {
 	const ledger = readLedger(
 		'try make 1\ndid make 1\ntry make 2\n# make 2: EROFS\ntry make 3\ndid make 3\ntry remove 1\ndid remove 1\ntry make 4\ndid make 4\ntry remove 4\ntry make 5\ndid make',
 	);
@@ -130,7 +132,7 @@ test('a ledger promises what was acknowledged, and nothing of what was only trie
 	t.deepEqual(brokenPromises(ledger, new Map()), ['the acknowledged file 3 is missing']);
 });
 
-test('the report counts what was tried and names what failed', t => {
+test('the report counts the cases and lists the failures', t => {
 	const all = enumerate(plans);
 	const results = all.slice(0, 4).map((tried, i) => ({
 		tried,
@@ -145,18 +147,17 @@ test('the report counts what was tried and names what failed', t => {
 	const text = reliabilityText(document, {all, results, passedOnRerun: []});
 	t.regex(text, /^above\n[^]*\nbelow\n$/);
 	t.notRegex(text, /\nold\n/);
-	t.regex(
-		text,
-		/2026-01-02 03:00 to 2026-01-02 03:03 .*: 4 of 45 cases tried, 3 as they should be, 1 not; 40 ack/,
-	);
+	t.regex(text, /2026-01-02 03:00 to 2026-01-02 03:03 .*: 4 of 45 cases tried, 3 passed, 1 failed; 40 ack/);
 	t.regex(text, /\| found \| 10 \| 4 \| 3 \| 3 \| 1 \| 3\.0 s \| 4\.0 s \|/);
 	t.regex(
 		text,
 		/Failed:\n\n- found, before step 1 \(a\): kill -9 of another server's hekafsd: bricks differ/,
 	);
-	t.throws(() => reliabilityText('no place', {all, results, passedOnRerun: []}), {message: /no place/});
+	t.throws(() => reliabilityText('text', {all, results, passedOnRerun: []}), {
+		message: /no generated section/,
+	});
 
-	// A later run has tried the failed case again; the step of another one is no more.
+	// A later run has repeated the failed case, and another case's step no longer exists.
 	const again = {...results[1]!, ok: true, at: '2026-01-03T00:00:00.000Z'};
 	const gone = {...results[0]!, tried: {...all[0]!, step: 'gone'}};
 	const summary = summarise(all, [...results, again, gone]);
@@ -167,5 +168,5 @@ test('the report counts what was tried and names what failed', t => {
 	t.deepEqual(summary.passedOnRerun, [results[1]!]);
 	const later = reliabilityText(document, {all, results: summary.last, passedOnRerun: summary.passedOnRerun});
 	t.notRegex(later, /Failed:/);
-	t.regex(later, /Failed at first, and were right later:\n\n- found, .* bricks differ/);
+	t.regex(later, /Failed at first, but passed on a rerun:\n\n- found, .* bricks differ/);
 });

@@ -1,11 +1,11 @@
-/** What a crash writer's ledger promises, and whether a directory keeps it. Pure. */
+/** Derives the expected files from a crash writer's ledger and checks a directory against them. Pure. */
 
 export interface Promised {
-	/** Files that were made and that nobody tried to remove. */
+	/** Files that were created and whose removal was never attempted. */
 	readonly present: ReadonlySet<number>;
 	/** Files that were removed. */
 	readonly absent: ReadonlySet<number>;
-	/** Operations that were acknowledged. */
+	/** Number of acknowledged operations. */
 	readonly acknowledged: number;
 }
 
@@ -13,7 +13,7 @@ export const readLedger = (text: string): Promised => {
 	const present = new Set<number>();
 	const absent = new Set<number>();
 	let acknowledged = 0;
-	// The last line may be cut off.
+	// The last line may be truncated.
 	for (const line of text.split('\n').slice(0, -1)) {
 		const [phase, what, number] = line.split(' ');
 		const n = Number(number);
@@ -26,8 +26,8 @@ export const readLedger = (text: string): Promised => {
 };
 
 /**
- * @param found content of the directory by file name
- * @returns what is not as promised, as sentences
+ * Describes each difference between the ledger and the directory.
+ * @param actual The directory's content by file name.
  */
 export const brokenPromises = (
 	{present, absent}: Promised,

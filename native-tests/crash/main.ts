@@ -1,6 +1,6 @@
 /**
- * `npm run test:crash -- [options]`: kills and powers off around every step of every change of the server set or the keyring,
- * and writes what became of it to docs/RELIABILITY.md. Needs root, GlusterFS and namespaces, as the native tests do.
+ * Entry point of `npm run test:crash`: injects crashes at every step of every server set or keyring change and writes
+ * the results to docs/RELIABILITY.md. Needs root, GlusterFS and namespaces.
  */
 import {randomInt} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
@@ -15,12 +15,12 @@ import {resultLine, runSeries} from './series.ts';
 
 const USAGE = `Usage: npm run test:crash -- [--continue] [--labs N] [--seed N] [--minutes N] [--only CHANGE,...] [--step KIND] [--fault NAME] [--no-report]
 
-  --continue    leave out what was right in earlier runs, and report all of them together
-  --labs N      clusters at once; most of a case is waiting (default: 2)
-  --seed N      order of the cases and choice of victims (default: a random one, which is printed)
-  --minutes N   begin no case after so many minutes (default: until all are done)
-  --only, --step, --fault   only these cases; the changes are ${CHANGES.join(', ')}
-  --no-report   leave docs/RELIABILITY.md as it is
+  --continue    skip cases that passed in earlier runs, and report all runs together
+  --labs N      number of concurrent clusters; a case mostly waits (default: 2)
+  --seed N      seed for the order of cases and the choice of victims (default: random, and printed)
+  --minutes N   start no case after this many minutes (default: no limit)
+  --only, --step, --fault   run only these cases; the changes are ${CHANGES.join(', ')}
+  --no-report   do not update docs/RELIABILITY.md
 `;
 const RESULTS = join(repositoryPath, 'crash-results.jsonl');
 
@@ -54,12 +54,12 @@ const writeReport = (all: readonly Case[], file: ResultFile): void => {
 	say('written: docs/RELIABILITY.md');
 };
 
-/** On a machine that is overloaded a lab may not come up in time: that is no result of a case. */
+/** On an overloaded machine a lab may not start in time, which does not count as a failed case. */
 const failedToStart = (error: unknown): undefined => {
-	say(`no lab: ${String(error).split('\n', 1)[0]}`);
+	say(`cannot start a lab: ${String(error).split('\n', 1)[0]}`);
 };
 
-/** @returns how many failed */
+/** Runs the selected cases and returns the number of failures. */
 const tryAll = async (seed: number, untilMs: number): Promise<number> => {
 	const file = new ResultFile(RESULTS, values.continue === true);
 	const done = new Set(
@@ -83,7 +83,7 @@ const tryAll = async (seed: number, untilMs: number): Promise<number> => {
 	let tried = 0;
 	let failed = 0;
 	const work = async (): Promise<void> => {
-		// A case that failed is the last of its lab; the others are tried on a new one.
+		// A failed case ends its lab. The remaining cases run in a new one.
 		while (left.length > 0 && performance.now() < untilMs) {
 			const ready = first;
 			first = undefined;
@@ -104,7 +104,7 @@ const tryAll = async (seed: number, untilMs: number): Promise<number> => {
 	};
 	await Promise.all(Array.from({length: Number(values.labs ?? 2)}, work));
 	if (count === 0) await first[Symbol.asyncDispose]();
-	say(`seed ${seed}: ${tried - failed} as they should be, ${failed} not, of ${all.length} cases`);
+	say(`seed ${seed}: ${tried - failed} passed, ${failed} failed, of ${all.length} cases`);
 	if (values['no-report'] !== true) writeReport(all, file);
 	return failed;
 };
@@ -115,7 +115,7 @@ const main = async (): Promise<number> => {
 		return 0;
 	}
 	if (process.getuid?.() !== 0) {
-		process.stderr.write('npm run test:crash needs root: it makes namespaces and mounts\n');
+		process.stderr.write('npm run test:crash needs root to create namespaces and mounts\n');
 		return 7;
 	}
 	if (!wantedChanges.every(wanted => CHANGES.some(change => change === wanted))) {

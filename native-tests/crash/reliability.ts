@@ -1,15 +1,15 @@
-/** The part of docs/RELIABILITY.md that `npm run test:crash` writes. Pure. */
+/** Generates the crash test tables of docs/RELIABILITY.md. Pure. */
 import {withGenerated} from '../support/generated-part.ts';
 import {type Case, caseName, CHANGES, FAULTS, isKeyChange} from './cases.ts';
 import {type Dated} from './results.ts';
 import {type Result} from './run-case.ts';
 
 export interface Run {
-	/** Every case that there is. */
+	/** All cases, whether or not they were run. */
 	readonly all: readonly Case[];
-	/** The last one of each case that was tried. */
+	/** The latest result of each case that was run. */
 	readonly results: readonly Dated[];
-	/** What went wrong before in cases that are right now. */
+	/** Earlier failures of cases that have since passed. */
 	readonly passedOnRerun: readonly Dated[];
 }
 
@@ -21,7 +21,7 @@ const END = '<!-- end -->';
 
 const seconds = (ms: number): string => (ms / 1000).toFixed(1);
 
-/** Nearest rank; 0 of nothing. */
+/** Nearest-rank quantile; 0 for an empty list. */
 const quantile = (sorted: readonly number[], q: number): number =>
 	sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * q))] ?? 0;
 
@@ -44,7 +44,7 @@ const row = (title: string, all: readonly Case[], results: readonly Result[]): s
 	return `| ${cells.join(' | ')} |`;
 };
 
-/** A heading and a line for each; nothing for nothing. */
+/** Formats a title and one line per result, or nothing if there are no results. */
 const listed = (title: string, results: readonly Dated[]): readonly string[] =>
 	results.length === 0
 		? []
@@ -60,9 +60,9 @@ const section = ({all, results, passedOnRerun}: Run, subject: string): string =>
 	const acknowledged = results.reduce((sum, result) => sum + result.acknowledged, 0);
 	const times = results.map(({at}) => at.slice(0, 16).replace('T', ' ')).toSorted();
 	return [
-		`${times[0] ?? 'never'} to ${times.at(-1) ?? 'never'} (UTC): ${results.length} of ${all.length} cases tried, ${results.length - failed.length} as they should be, ${failed.length} not; ${acknowledged} acknowledged operations of the writers looked for afterwards.`,
+		`${times[0] ?? 'never'} to ${times.at(-1) ?? 'never'} (UTC): ${results.length} of ${all.length} cases tried, ${results.length - failed.length} passed, ${failed.length} failed; ${acknowledged} acknowledged operations were verified afterwards.`,
 		'',
-		`| | cases | tried | right | new ${subject} | old ${subject} | settled, median | longest |`,
+		`| | cases | tried | passed | new ${subject} | old ${subject} | recovery, median | longest |`,
 		'|---|---|---|---|---|---|---|---|',
 		...CHANGES.filter(change => all.some(one => one.change === change)).map(change =>
 			row(
@@ -81,11 +81,11 @@ const section = ({all, results, passedOnRerun}: Run, subject: string): string =>
 				),
 			),
 		...listed('Failed:', failed),
-		...listed('Failed at first, and were right later:', passedOnRerun),
+		...listed('Failed at first, but passed on a rerun:', passedOnRerun),
 	].join('\n');
 };
 
-/** @returns The document with its generated tables replaced. A table stays as it is if none of its cases was run. */
+/** Returns the document with its generated tables replaced. A table is unchanged if none of its cases was run. */
 export const reliabilityText = (document: string, run: Run): string =>
 	TABLES.reduce((text, {subject, begin}) => {
 		const belongs = ({change}: Case): boolean => isKeyChange(change) === (subject === 'keyring');

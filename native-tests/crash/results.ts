@@ -1,21 +1,24 @@
-/** What was tried so far, over several runs: one JSON line for each case, so that the whole enumeration can be done in pieces. */
+/** Stores one JSON line per result, so that the full enumeration can be spread over several runs. */
 import {appendFileSync, existsSync, readFileSync, rmSync} from 'node:fs';
 import {type Case, caseName} from './cases.ts';
 import {type Result} from './run-case.ts';
 
-/** A result and when it came about, ISO 8601. */
+/** A result with its ISO 8601 timestamp. */
 export interface Dated extends Result {
 	readonly at: string;
 }
 
 export interface Summary {
-	/** The last result of each case that is still one. */
+	/** The latest result of each case that still exists. */
 	readonly last: readonly Dated[];
-	/** Cases that failed once and were right later, by what went wrong. */
+	/** Earlier failures of cases that have since passed. */
 	readonly passedOnRerun: readonly Dated[];
 }
 
-/** A case is known by its name: a plan that was changed since has other ones. Pure. */
+/**
+ * Reduces results to the latest per case. Cases are matched by name, so results for steps that no longer exist are
+ * dropped.
+ */
 export const summarise = (all: readonly Case[], results: readonly Dated[]): Summary => {
 	const last = new Map<string, Dated>();
 	for (const result of results) last.set(caseName(result.tried), result);
@@ -30,7 +33,7 @@ export const summarise = (all: readonly Case[], results: readonly Dated[]): Summ
 export class ResultFile {
 	readonly #path: string;
 
-	/** @param goOn false: what was tried before counts no more */
+	/** Opens the file. Unless `resume` is set, earlier results are deleted. */
 	constructor(path: string, goOn: boolean) {
 		this.#path = path;
 		if (!goOn) rmSync(path, {force: true});

@@ -1,4 +1,7 @@
-/** One crash: begins a change, stops it at its step, breaks something, lets everything come up again, and looks what became of it. */
+/**
+ * Runs one crash case: starts a change, pauses it at a step, injects the fault, restarts everything and checks the
+ * outcome.
+ */
 import {existsSync} from 'node:fs';
 import {brickContent, config, joinAll, ROOT, type Status} from '../support/cluster.ts';
 import {type HostProcess} from '../support/host-process.ts';
@@ -13,12 +16,12 @@ import {brokenPromises, readLedger} from './ledger.ts';
 export interface Result {
 	readonly tried: Case;
 	readonly ok: boolean;
-	/** What went wrong, in one line; empty when nothing did. */
+	/** One-line description of the failure; empty on success. */
 	readonly problem: string;
-	/** From everything being up again until all was as it should be. */
+	/** Time from the restart until the cluster was healthy. */
 	readonly settledMs: number;
 	readonly became: 'the new set' | 'the old set' | 'the new keyring' | 'the old keyring' | 'nothing';
-	/** Operations of the writers that were acknowledged. */
+	/** Number of writer operations that were acknowledged. */
 	readonly acknowledged: number;
 }
 
@@ -61,7 +64,10 @@ export const stopWriters = async (writers: readonly Writer[]): Promise<void> => 
 	);
 };
 
-/** @returns acknowledged operations, and what was promised and not kept, as any node sees it */
+/**
+ * Checks the writers' ledgers against each reader's view. Returns the number of acknowledged operations and the
+ * violations.
+ */
 export const checkWriters = async (
 	readers: readonly Host[],
 	writers: readonly Writer[],
@@ -84,9 +90,9 @@ export const checkWriters = async (
 const brickOf = (host: Host): number | undefined => host.processes('--process-name brick')[0]?.pid;
 
 /**
- * Injects the fault while the change is paused, lets the change continue, and restarts what was ended.
+ * Injects the fault while the change is paused, lets the change continue, and restarts the victim.
  * @param other The victim of the faults that spare the acting node: another server, or the token's issuer.
- * @returns False if there was nothing to break.
+ * @returns False if the fault had no target.
  */
 export const strike = async (lab: CrashLab, fault: Fault, acting: Host, other: Host): Promise<boolean> => {
 	const others = lab.hosts.filter(host => host !== acting);
@@ -125,7 +131,10 @@ export const strike = async (lab: CrashLab, fault: Fault, acting: Host, other: H
 
 type Wanted = 'writable' | 'healthy';
 
-/** All nodes in one set, in which writes are admitted, or nothing is wrong. After a founding all may be without any, when none is about to finish it. */
+/**
+ * Whether all nodes agree on one set and have the required health. After a bootstrap they may agree on no set, unless
+ * one is starting.
+ */
 const isSettled = (statuses: readonly Status[], founding: boolean, wanted: Wanted): boolean => {
 	const set = commonSet(statuses);
 	if (set === null)
@@ -135,7 +144,10 @@ const isSettled = (statuses: readonly Status[], founding: boolean, wanted: Wante
 	return set !== undefined && statuses.every(isWell);
 };
 
-/** @param hosts The members. Nodes that have not joined know no server set. */
+/**
+ * Waits until the hosts agree on one server set and have the required health.
+ * @param hosts The members. Nodes that have not joined know no server set.
+ */
 export const settle = async (
 	lab: CrashLab,
 	hosts: readonly Host[],
@@ -149,7 +161,11 @@ export const settle = async (
 			last = await lab.statuses(hosts);
 			return isSettled(last, founding, wanted);
 		},
-		{deadlineMs: Math.max(0, untilMs - performance.now()), intervalMs: 200, what: 'one set everywhere'},
+		{
+			deadlineMs: Math.max(0, untilMs - performance.now()),
+			intervalMs: 200,
+			what: 'all nodes agree on one set',
+		},
 	).catch((error: unknown) => {
 		const seen = last.map(
 			status =>
@@ -159,7 +175,7 @@ export const settle = async (
 	});
 };
 
-/** Markers are those of the set, and the bricks hold the same, on every server. */
+/** Checks that exactly the servers have a brick, that the markers match the set, and that the bricks are identical. */
 export const checkBricks = async (
 	lab: CrashLab,
 	members: readonly Host[],
@@ -172,7 +188,7 @@ export const checkBricks = async (
 	const broken: string[] = [];
 	await Promise.all(
 		members.map(async host => {
-			// A directory that was made and never started holds nothing; it may stay after a join that was undone.
+			// A rolled-back join may leave an empty brick directory that was never started. It does not count.
 			const found = await host.shell('ls -d /var/lib/hekafs/bricks/*/.hekafs 2>/dev/null || true');
 			const bricks = found.split('\n').filter(Boolean);
 			if (bricks.length !== (servers.includes(host) ? 1 : 0))
@@ -197,7 +213,7 @@ export const checkBricks = async (
 	return broken;
 };
 
-/** Waits until the change stands still. One that ends before has failed: what it said is the error. */
+/** Waits until the change reaches its pause point. Throws with the command's output if it exits first. */
 export const untilPaused = async (
 	acting: Host,
 	at: string,
@@ -205,16 +221,20 @@ export const untilPaused = async (
 ): Promise<void> => {
 	let ended: CommandResult | undefined;
 	void command.then(result => (ended = result));
-	// From outside: a process for each look would keep the machine busy. /run is no mount that could hang.
+	// Polls from the machine, since a process per poll would add load. /run is a tmpfs and cannot hang.
 	const paused = `/proc/${acting.namespaces.initPid}/root${PAUSE_DIRECTORY}/paused`;
 	await waitFor(() => ended !== undefined || existsSync(paused), {
-		what: `the change comes to ${at}`,
+		what: `the change reaches ${at}`,
 	});
 	if (ended !== undefined)
-		throw new Error(`the change did not come to ${at}: exit code ${ended.exitCode}, ${ended.stderr.trim()}`);
+		throw new Error(`the change did not reach ${at}: exit code ${ended.exitCode}, ${ended.stderr.trim()}`);
 };
 
-/** @param number of the case, for names of its own · @param pick decides between several victims */
+/**
+ * Runs one crash case of a server set change.
+ * @param number Sequence number of the case, used for unique directory names.
+ * @param pick Selects the victim if there are several candidates.
+ */
 export const runCase = async (
 	lab: CrashLab,
 	tried: Case,
@@ -239,7 +259,7 @@ export const runCase = async (
 	const untilMs = upAgainMs + settleLimitMs;
 	const members = founding ? [acting] : lab.hosts;
 	await settle(lab, members, founding, 'writable', untilMs).catch(note);
-	// While they write, a heal may be pending at any moment.
+	// While the writers run, a heal may be pending at any moment.
 	await stopWriters(writers);
 	if (problems.length === 0) await settle(lab, members, founding, 'healthy', untilMs).catch(note);
 	const settledMs = Math.round(performance.now() - upAgainMs);

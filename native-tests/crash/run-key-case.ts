@@ -42,7 +42,10 @@ const scenarioOf = async (lab: CrashLab, change: KeyChange): Promise<Scenario> =
 	}
 };
 
-/** Waits until all members have persisted the same keyring, and its valid keys are exactly the keys that the members use. */
+/**
+ * Waits until all members have persisted the same keyring, and its valid keys are exactly the keys that the members
+ * use.
+ */
 const untilConverged = async (members: readonly Host[], untilMs: number): Promise<void> => {
 	await waitFor(
 		() => {
@@ -57,7 +60,11 @@ const untilConverged = async (members: readonly Host[], untilMs: number): Promis
 	);
 };
 
-/** @param settleLimitMs Time from the restart until all members must be healthy, including the second run of the command. */
+/**
+ * Runs one crash case of a keyring change.
+ * @param settleLimitMs Time from the restart until all members must be healthy, including the second run of the
+ *   command.
+ */
 export const runKeyCase = async (
 	lab: CrashLab,
 	tried: Case & {readonly change: KeyChange},

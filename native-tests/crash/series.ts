@@ -1,25 +1,28 @@
-/** Tries cases one after the other on one lab, in an order that needs few changes in between, until they or the time are over. */
+/**
+ * Runs crash cases in sequence on one lab until none is left or time is up, in an order that needs little preparation
+ * between cases.
+ */
 import {type Case, caseName, isKeyChange, randomFrom} from './cases.ts';
 import {type CrashLab} from './crash-lab.ts';
 import {type Result, runCase} from './run-case.ts';
 import {runKeyCase} from './run-key-case.ts';
 
 export interface SeriesOptions {
-	/** What is left to try, for all labs together: who takes a case takes it out. */
+	/** The queue of cases, shared by all labs. A lab removes each case that it runs. */
 	readonly left: Case[];
-	/** No case begins after this, on the clock of `performance.now()`, but for the first ones. */
+	/** The `performance.now()` value after which no case starts, except to reach `atLeast`. */
 	readonly untilMs: number;
-	/** So many are tried however long they take; default 0. */
+	/** Minimum number of cases to run, however long they take. Default: 0. */
 	readonly atLeast?: number;
-	/** From everything being up again until all is as it should be; default: the bar of docs/RELIABILITY.md. */
+	/** Time allowed from the restart until the cluster is healthy. Default: the limit in docs/RELIABILITY.md. */
 	readonly settleLimitMs?: number;
-	/** Decides which of several victims a case has. */
+	/** Selects the victim of each case. */
 	readonly seed: number;
-	/** @param evidence what the hekafsds said lately, and what their bricks blame others for, when it went wrong */
+	/** Called after each case. On failure, `evidence` has recent logs and blame xattrs. */
 	readonly onResult: (result: Result, evidence: string) => void;
 }
 
-/** Founding comes last: it costs everything that there is. */
+/** Dequeues the next case. Bootstrap cases come last, because they wipe the cluster. */
 const takeNext = async (lab: CrashLab, left: Case[]): Promise<Case | undefined> => {
 	const ready = await lab.readyFor();
 	const waiting = left.filter(one => one.change !== 'found');
@@ -29,14 +32,14 @@ const takeNext = async (lab: CrashLab, left: Case[]): Promise<Case | undefined> 
 	return next;
 };
 
-/** The same whatever was tried before, and by which lab. */
+/** Derives the victim from the case and the seed alone, so that it does not depend on the order or the lab. */
 const victimOf = (tried: Case, seed: number): number => {
 	const text = caseName(tried);
 	const number = Buffer.from(text).reduce((sum, byte) => (Math.imul(sum, 31) + byte) | 0, seed);
 	return Math.floor(randomFrom(number)() * 1000);
 };
 
-/** @returns one result for each case that was tried; the lab is of no more use after one that failed, which is the last then */
+/** Runs cases and returns their results. It stops at the first failure, after which the lab is unusable. */
 export const runSeries = async (
 	lab: CrashLab,
 	{left, untilMs, atLeast = 0, settleLimitMs = 60_000, seed, onResult}: SeriesOptions,
@@ -58,11 +61,12 @@ export const runSeries = async (
 		}
 		results.push(result);
 		onResult(result, result.ok ? '' : await lab.evidence().catch(String));
-		// What a failed case leaves would be counted against those after it.
+		// The state left by a failed case would make later cases fail too.
 		if (!result.ok) return results;
 	}
 	return results;
 };
 
+/** Formats a result as one line. */
 export const resultLine = ({tried, ok, problem, settledMs, became, acknowledged}: Result): string =>
 	`${ok ? 'ok' : 'FAILED'}: ${caseName(tried)}: ${became}, ${(settledMs / 1000).toFixed(1)} s, ${acknowledged} acknowledged${problem === '' ? '' : `: ${problem}`}`;

@@ -1,4 +1,4 @@
-/** `hfs_config backup` and `restore` of the whole tree through a real daemon: what comes back, and everything that is refused. */
+/** Tests `hfs_config backup` and whole-tree `restore` through a real daemon, including every refusal. */
 import {spawn} from 'node:child_process';
 import {existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
@@ -10,7 +10,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse', 'attr', 'zstd'] as const;
 
-/** Everything of a tree that a backup keeps, as text. */
+/** Lists every property of a tree that a backup must preserve. */
 const DESCRIBE = `cd "$1" && find . -mindepth 1 -printf '%y %m %U %G %T@ %n %l %p\\n' | sed -E 's/^d( [^ ]+ [^ ]+ [^ ]+ [^ ]+) [0-9]+/d\\1 -/' | sort -k7
 find . -type f -exec md5sum {} + | sort -k2; getfattr -R -h -d -m '^user' -e hex . 2>/dev/null
 stat -c '%i' links/a links/b | uniq | wc -l`;
@@ -32,7 +32,7 @@ const filled = async (t: ExecutionContext): Promise<LocalDaemon> => {
 
 const describe = async (daemon: LocalDaemon): Promise<string> => (await daemon.shell(DESCRIBE)).stdout;
 
-nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', async t => {
+nativeTest(NEEDS, 'restore undoes every kind of change', async t => {
 	await using daemon = await filled(t);
 	const before = await describe(daemon);
 	const file = path.join(daemon.directory, 'all.tar.zst');
@@ -41,7 +41,7 @@ nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', a
 	t.regex(taken.stderr, /secrets/);
 	t.is(statSync(file).mode & 0o777, 0o600);
 	t.like(JSON.parse((await daemon.hfs('backup', `${file}.tar`, '--json')).stdout), {consistent: true});
-	t.is((await daemon.hfs('backup', file)).exitCode, 6, 'an archive that exists is not replaced');
+	t.is((await daemon.hfs('backup', file)).exitCode, 6, 'an existing archive is not replaced');
 
 	const changed =
 		await daemon.shell(`cd "$1" && echo other > tenants/key && chmod 640 tenants/key && rm links/b && echo alone > links/b
@@ -54,8 +54,8 @@ nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', a
 	t.regex(dry.stdout, /^replace tenants\/key$/m);
 	t.regex(dry.stdout, /^make {4}large$/m);
 	t.regex(dry.stdout, /^remove {2}more\/$/m);
-	t.is((await daemon.hfs('restore', file)).exitCode, 2, 'nobody confirms');
-	t.is(await describe(daemon), wrong, 'neither has changed anything');
+	t.is((await daemon.hfs('restore', file)).exitCode, 2, 'no confirmation is possible');
+	t.is(await describe(daemon), wrong, 'neither command changed anything');
 
 	const restored = await daemon.hfs('restore', file, '--delete', '--yes', '--json');
 	t.is(restored.exitCode, 0, restored.stderr);
@@ -67,12 +67,12 @@ nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', a
 		/^0 to make, 0 to replace, 0 .* 0 to remove/,
 	);
 	t.is((await daemon.hfs('restore', kept, '--delete', '--yes')).exitCode, 0);
-	t.is(await describe(daemon), wrong, 'what was kept takes it back');
+	t.is(await describe(daemon), wrong, 'the safety backup undoes the restore');
 	const left = await daemon.shell('find "$1" -name ".hekafs-restore*"');
 	t.is(left.stdout, '');
 });
 
-nativeTest(NEEDS, 'tar.gz and tar bring everything back, too', async t => {
+nativeTest(NEEDS, 'tar.gz and tar archives restore completely', async t => {
 	await using daemon = await filled(t);
 	const before = await describe(daemon);
 	for (const ending of ['tar.gz', 'tar']) {
@@ -87,7 +87,7 @@ nativeTest(NEEDS, 'tar.gz and tar bring everything back, too', async t => {
 
 nativeTest(
 	NEEDS,
-	'without --delete what is not in the archive stays; a cut-off restore is gone on with',
+	'restore without --delete retains extra files, and an interrupted restore can be rerun',
 	async t => {
 		await using daemon = await filled(t);
 		const file = path.join(daemon.directory, 'all.tar.zst');
@@ -101,10 +101,10 @@ nativeTest(
 		const [program, ...args] = daemon.hfsCommand('restore', many, '--yes');
 		const child = spawn(program!, args, {stdio: 'ignore'});
 		const closed = new Promise(resolve => child.once('close', resolve));
-		// From here and below the mount: by the time that a shell has looked, the restore may be over.
+		// Polls the backing from this process, because the restore could finish while a shell starts.
 		await waitFor(() => readdirSync(daemon.backing).some(name => name.includes('many')), {
 			intervalMs: 5,
-			what: 'the restore is at work',
+			what: 'the restore is in progress',
 		});
 		child.kill('SIGKILL');
 		await closed;
@@ -112,10 +112,10 @@ nativeTest(
 			readdirSync(process.env['TMPDIR'] ?? '/var/tmp').filter(name =>
 				name.startsWith(`hekafs-restore-${child.pid}-`),
 			);
-		t.is(unpacked().length, 1, 'who is killed leaves what was unpacked');
+		t.is(unpacked().length, 1, 'a killed restore leaves its unpacked files');
 		const again = await daemon.hfs('restore', many, '--yes');
 		t.is(again.exitCode, 0, again.stderr);
-		t.deepEqual(unpacked(), [], 'the next one removes that, too');
+		t.deepEqual(unpacked(), [], 'the next restore removes them');
 		t.is((await daemon.shell('cat "$1"/extra && rm "$1"/extra')).exitCode, 0);
 		t.is(await describe(daemon), whole);
 		t.is((await daemon.hfs('restore', file, '--delete', '--yes')).exitCode, 0);
@@ -171,7 +171,7 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 	);
 });
 
-nativeTest(NEEDS, 'a backup while somebody writes is refused, or says what changed', async t => {
+nativeTest(NEEDS, 'a backup during writes is refused, or reports the changed files', async t => {
 	await using daemon = await filled(t);
 	const writer = spawn('sh', [
 		'-c',
@@ -193,56 +193,60 @@ nativeTest(NEEDS, 'a backup while somebody writes is refused, or says what chang
 	}
 });
 
-nativeTest(NEEDS, 'no space, no permission, no zstd, the tree itself: said, and nothing is left', async t => {
-	await using daemon = await filled(t);
-	const full = path.join(daemon.directory, 'full');
-	mkdirSync(full);
-	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', full]);
-	try {
-		const refused = await daemon.hfs('backup', path.join(full, 'a.tar.zst'));
-		t.is(refused.exitCode, 7, refused.stderr);
-		t.regex(refused.stderr, /no space/);
-		t.deepEqual(readdirSync(full), []);
-		const file = path.join(daemon.directory, 'a.tar.gz');
-		t.is((await daemon.hfs('backup', file)).exitCode, 0);
-		await daemon.shell('echo changed > "$1"/tenants/key');
-		const before = await describe(daemon);
-		const kept = await daemon.hfs('restore', file, '--yes', '--keep', full);
-		t.is(kept.exitCode, 7, kept.stderr);
-		const unpacking = await daemon.exec([
-			'env',
-			`TMPDIR=${full}`,
-			...daemon.hfsCommand('restore', file, '--yes'),
-		]);
-		t.is(unpacking.exitCode, 7, unpacking.stderr);
-		t.regex(unpacking.stderr, /no room to unpack/);
-		t.deepEqual(readdirSync(full), []);
-		t.is(await describe(daemon), before);
-	} finally {
-		await daemon.exec(['umount', full]);
-	}
-	const cases: ReadonlyArray<
-		readonly [prefix: readonly string[], file: string, exitCode: number, says: RegExp]
-	> = [
-		[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
-		[
-			['env', 'PATH=/nonexistent'],
-			path.join(daemon.directory, 'b.tar.gz'),
-			7,
-			/the program tar is not installed\n.*apt-get install tar/,
-		],
-		[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /can't be written/],
-		[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /lies in the filesystem/],
-		[[], path.join(daemon.directory, 'b.zip'), 2, /no name of an archive/],
-	];
-	for (const [prefix, file, exitCode, says] of cases) {
-		const refused = await daemon.exec([...prefix, ...daemon.hfsCommand('backup', file)]);
-		t.is(refused.exitCode, exitCode, refused.stderr);
-		t.regex(refused.stderr, says);
-	}
-	t.is((await daemon.hfs('restore', 'a@1234', '--delete')).exitCode, 2);
-	t.deepEqual(
-		readdirSync(daemon.directory).filter(name => /\.part$|^b\./.test(name)),
-		[],
-	);
-});
+nativeTest(
+	NEEDS,
+	'backup and restore report a full disk, missing permission, a missing program or a bad path, and clean up',
+	async t => {
+		await using daemon = await filled(t);
+		const full = path.join(daemon.directory, 'full');
+		mkdirSync(full);
+		await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=1m', 'none', full]);
+		try {
+			const refused = await daemon.hfs('backup', path.join(full, 'a.tar.zst'));
+			t.is(refused.exitCode, 7, refused.stderr);
+			t.regex(refused.stderr, /no space/);
+			t.deepEqual(readdirSync(full), []);
+			const file = path.join(daemon.directory, 'a.tar.gz');
+			t.is((await daemon.hfs('backup', file)).exitCode, 0);
+			await daemon.shell('echo changed > "$1"/tenants/key');
+			const before = await describe(daemon);
+			const kept = await daemon.hfs('restore', file, '--yes', '--keep', full);
+			t.is(kept.exitCode, 7, kept.stderr);
+			const unpacking = await daemon.exec([
+				'env',
+				`TMPDIR=${full}`,
+				...daemon.hfsCommand('restore', file, '--yes'),
+			]);
+			t.is(unpacking.exitCode, 7, unpacking.stderr);
+			t.regex(unpacking.stderr, /no room to unpack/);
+			t.deepEqual(readdirSync(full), []);
+			t.is(await describe(daemon), before);
+		} finally {
+			await daemon.exec(['umount', full]);
+		}
+		const cases: ReadonlyArray<
+			readonly [prefix: readonly string[], file: string, exitCode: number, says: RegExp]
+		> = [
+			[asNobody, path.join(daemon.directory, 'b.tar.gz'), 7, /no permission/],
+			[
+				['env', 'PATH=/nonexistent'],
+				path.join(daemon.directory, 'b.tar.gz'),
+				7,
+				/the program tar is not installed\n.*apt-get install tar/,
+			],
+			[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /can't be written/],
+			[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /lies in the filesystem/],
+			[[], path.join(daemon.directory, 'b.zip'), 2, /no name of an archive/],
+		];
+		for (const [prefix, file, exitCode, says] of cases) {
+			const refused = await daemon.exec([...prefix, ...daemon.hfsCommand('backup', file)]);
+			t.is(refused.exitCode, exitCode, refused.stderr);
+			t.regex(refused.stderr, says);
+		}
+		t.is((await daemon.hfs('restore', 'a@1234', '--delete')).exitCode, 2);
+		t.deepEqual(
+			readdirSync(daemon.directory).filter(name => /\.part$|^b\./.test(name)),
+			[],
+		);
+	},
+);

@@ -1,4 +1,4 @@
-/** Bad input to hekafsd: each error says what failed, on what, and what to do, with its documented exit code. */
+/** Bad input to hekafsd: each error names the cause and a remedy, and has its documented exit code. */
 import {createServer} from 'node:net';
 import {chmodSync, mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
@@ -9,7 +9,7 @@ import {nativeTest} from '../support/requirements.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-nativeTest(NEEDS, 'not root', async t => {
+nativeTest(NEEDS, 'refuses to start without root', async t => {
 	await using daemon = new LocalDaemon();
 	chmodSync(daemon.directory, 0o777);
 	const running = daemon.spawn({}, {prefix: asNobody});
@@ -17,9 +17,9 @@ nativeTest(NEEDS, 'not root', async t => {
 	t.regex(running.output(), /must run as root[^]*sudo/);
 });
 
-nativeTest(NEEDS, 'no /dev/fuse', async t => {
+nativeTest(NEEDS, 'refuses to start without /dev/fuse', async t => {
 	await using daemon = new LocalDaemon();
-	// An empty directory mounted over /dev in a mount namespace of its own.
+	// Mounts an empty tmpfs over /dev in a private mount namespace.
 	const running = daemon.spawn(
 		{},
 		{
@@ -75,7 +75,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'an unreadable state file, and one with garbage', async t => {
+nativeTest(NEEDS, 'refuses an empty or corrupt state file', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.state);
 	const file = path.join(daemon.state, 'state.json');
@@ -88,7 +88,7 @@ nativeTest(NEEDS, 'an unreadable state file, and one with garbage', async t => {
 	}
 });
 
-nativeTest(NEEDS, 'a state file of a newer version is refused with words and left as it is', async t => {
+nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it unchanged', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.state);
 	const file = path.join(daemon.state, 'state.json');
@@ -105,7 +105,7 @@ nativeTest(NEEDS, 'a state file of a newer version is refused with words and lef
 	t.is(daemon.mountedType(), undefined);
 });
 
-nativeTest(NEEDS, 'the state path is a file', async t => {
+nativeTest(NEEDS, 'refuses a state path that is a file', async t => {
 	await using daemon = new LocalDaemon();
 	writeFileSync(daemon.state, '');
 	const running = daemon.spawn();
@@ -113,59 +113,49 @@ nativeTest(NEEDS, 'the state path is a file', async t => {
 	t.regex(running.output(), /--state/);
 });
 
-nativeTest(
-	NEEDS,
-	'a full disk under the state directory: the first start fails, a later one does not',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const full = path.join(daemon.directory, 'full');
-		mkdirSync(full);
-		await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=64k', 'none', full]);
-		const flags = {'--state': path.join(full, 'state')};
-		const fill = async () =>
-			daemon.shell(
-				`mkdir -p ${full}/state; cat /dev/zero >${full}/fill; dd if=/dev/zero bs=1 >>${full}/fill`,
-			);
-		try {
-			await fill();
-			const first = daemon.spawn(flags);
-			t.is((await first.ended).exitCode, 7, first.output());
-			t.regex(first.output(), /no space/);
-			await daemon.exec(['rm', `${full}/fill`]);
-			const running = await daemon.start(flags);
-			running.child.kill('SIGKILL');
-			await running.ended;
-			await fill();
-			await daemon.start(flags);
-			t.is((await daemon.shell('echo 1 >"$1"/file && cat "$1"/file')).stdout, '1\n');
-		} finally {
-			await daemon.stop();
-			await daemon.exec(['umount', full]);
-		}
-	},
-);
+nativeTest(NEEDS, 'a full state disk fails the first start but not a later one', async t => {
+	await using daemon = new LocalDaemon();
+	const full = path.join(daemon.directory, 'full');
+	mkdirSync(full);
+	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=64k', 'none', full]);
+	const flags = {'--state': path.join(full, 'state')};
+	const fill = async () =>
+		daemon.shell(`mkdir -p ${full}/state; cat /dev/zero >${full}/fill; dd if=/dev/zero bs=1 >>${full}/fill`);
+	try {
+		await fill();
+		const first = daemon.spawn(flags);
+		t.is((await first.ended).exitCode, 7, first.output());
+		t.regex(first.output(), /no space/);
+		await daemon.exec(['rm', `${full}/fill`]);
+		const running = await daemon.start(flags);
+		running.child.kill('SIGKILL');
+		await running.ended;
+		await fill();
+		await daemon.start(flags);
+		t.is((await daemon.shell('echo 1 >"$1"/file && cat "$1"/file')).stdout, '1\n');
+	} finally {
+		await daemon.stop();
+		await daemon.exec(['umount', full]);
+	}
+});
 
-nativeTest(
-	NEEDS,
-	'a full disk below the overlay: ENOSPC reaches the writer, nothing else breaks',
-	async t => {
-		await using daemon = new LocalDaemon();
-		await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=64k', 'none', daemon.backing]);
-		try {
-			await daemon.start();
-			const written = await daemon.shell('head -c 200000 /dev/zero > "$1"/big');
-			t.not(written.exitCode, 0);
-			t.regex(written.stderr, /No space left on device/);
-			t.is((await daemon.shell('rm "$1"/big && echo fine > "$1"/small && cat "$1"/small')).stdout, 'fine\n');
-			t.is((await daemon.hfs('status')).exitCode, 0);
-		} finally {
-			await daemon.stop();
-			await daemon.exec(['umount', '-l', daemon.backing]);
-		}
-	},
-);
+nativeTest(NEEDS, 'a full backing returns ENOSPC to the writer and stays usable', async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.exec(['mount', '-t', 'tmpfs', '-o', 'size=64k', 'none', daemon.backing]);
+	try {
+		await daemon.start();
+		const written = await daemon.shell('head -c 200000 /dev/zero > "$1"/big');
+		t.not(written.exitCode, 0);
+		t.regex(written.stderr, /No space left on device/);
+		t.is((await daemon.shell('rm "$1"/big && echo fine > "$1"/small && cat "$1"/small')).stdout, 'fine\n');
+		t.is((await daemon.hfs('status')).exitCode, 0);
+	} finally {
+		await daemon.stop();
+		await daemon.exec(['umount', '-l', daemon.backing]);
+	}
+});
 
-nativeTest(NEEDS, 'flags: unknown ones and bad values are refused with what is right', async t => {
+nativeTest(NEEDS, 'refuses unknown flags and invalid values, naming the correct flag', async t => {
 	await using daemon = new LocalDaemon();
 	for (const [flag, value, says] of [
 		['--listen', 'nowhere', /--listen/],
@@ -179,14 +169,14 @@ nativeTest(NEEDS, 'flags: unknown ones and bad values are refused with what is r
 	}
 });
 
-nativeTest(NEEDS, 'hfs_config without a daemon says so', async t => {
+nativeTest(NEEDS, 'hfs_config reports that no daemon is running', async t => {
 	await using daemon = new LocalDaemon();
 	const status = await daemon.hfs('status');
 	t.is(status.exitCode, 5);
 	t.regex(status.stderr, /hekafsd/);
 });
 
-nativeTest(NEEDS, 'the backend is not there', async t => {
+nativeTest(NEEDS, 'refuses a missing backend directory', async t => {
 	await using daemon = new LocalDaemon();
 	const running = daemon.spawn({'--backend': `local:${daemon.directory}/absent`});
 	t.is((await running.ended).exitCode, 7, running.output());

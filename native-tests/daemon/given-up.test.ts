@@ -1,4 +1,4 @@
-/** Where the next hekafsd can't take over, or none comes, the mount ends: nobody waits for ever. (ADR-0081) */
+/** If no hekafsd can take over a mount, the mount is aborted so that clients do not block indefinitely (ADR-0081). */
 import path from 'node:path';
 import type {ExecutionContext} from 'ava';
 import {LocalDaemon, type Running} from '../support/local-daemon.ts';
@@ -9,7 +9,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-/** Has a file open, and writes to it until that fails for good. */
+/** Writes to an open file until the mount is aborted. */
 const WRITER = `import errno, os, sys, time
 fd = os.open(sys.argv[1], os.O_WRONLY | os.O_CREAT)
 print('uses', flush=True)
@@ -24,7 +24,7 @@ const startWriter = async (t: ExecutionContext, daemon: LocalDaemon): Promise<Pr
 	startPython(t, ['-c', WRITER, path.join(daemon.mountpoint, 'file')]);
 
 const isReleased = async (t: ExecutionContext, writer: Program): Promise<void> => {
-	await waitFor(() => writer.output().includes('the mount has ended'), {what: 'the writer is told'});
+	await waitFor(() => writer.output().includes('the mount has ended'), {what: 'the writer gets an error'});
 	t.pass();
 };
 
@@ -44,39 +44,39 @@ const kill = async ({child, ended}: Running): Promise<void> => {
 	await ended;
 };
 
-nativeTest(NEEDS, 'after a crash a hekafsd of another version says so, and mounts anew', async t => {
-	await using daemon = new LocalDaemon();
-	const program = copyBuild(daemon.directory);
-	makeIncompatible(program);
-	const running = await daemon.start();
-	const writer = await startWriter(t, daemon);
-	await kill(running);
-	await isMountedAnew(t, daemon, await daemon.start({}, {program}), /another version/);
-	await isReleased(t, writer);
-});
-
 nativeTest(
 	NEEDS,
-	'so does one that a reload brings, if it does not know the form of what is left',
+	'after a crash, an incompatible hekafsd logs why it cannot take over and remounts',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const program = copyBuild(daemon.directory);
-		const running = await daemon.start({}, {program});
-		const writer = await startWriter(t, daemon);
 		makeIncompatible(program);
-		await daemon.hfs('reload');
-		await waitFor(
-			() => running.output().split('hekafsd: mounted').length > 2 || running.child.exitCode !== null,
-			{
-				what: 'the next hekafsd has started',
-			},
-		);
-		await isMountedAnew(t, daemon, running, /another version/);
+		const running = await daemon.start();
+		const writer = await startWriter(t, daemon);
+		await kill(running);
+		await isMountedAnew(t, daemon, await daemon.start({}, {program}), /another version/);
 		await isReleased(t, writer);
 	},
 );
 
-nativeTest(NEEDS, 'when three in a row die of the takeover, the fourth mounts anew', async t => {
+nativeTest(NEEDS, 'after a reload, a hekafsd that cannot read the handover state remounts', async t => {
+	await using daemon = new LocalDaemon();
+	const program = copyBuild(daemon.directory);
+	const running = await daemon.start({}, {program});
+	const writer = await startWriter(t, daemon);
+	makeIncompatible(program);
+	await daemon.hfs('reload');
+	await waitFor(
+		() => running.output().split('hekafsd: mounted').length > 2 || running.child.exitCode !== null,
+		{
+			what: 'the next hekafsd has started',
+		},
+	);
+	await isMountedAnew(t, daemon, running, /another version/);
+	await isReleased(t, writer);
+});
+
+nativeTest(NEEDS, 'after three takeovers crash in a row, the fourth hekafsd remounts', async t => {
 	await using daemon = new LocalDaemon();
 	const dying = copyBuild(daemon.directory);
 	const dies = 'process.stdout.write = () => process.kill(process.pid, "SIGKILL");';
@@ -93,7 +93,7 @@ nativeTest(NEEDS, 'when three in a row die of the takeover, the fourth mounts an
 	await isReleased(t, writer);
 });
 
-nativeTest(NEEDS, 'when none comes, also in the midst of a reload, the mount ends by itself', async t => {
+nativeTest(NEEDS, 'the mount is aborted if no hekafsd starts after a crash or during a reload', async t => {
 	await using killed = new LocalDaemon();
 	await using reloaded = new LocalDaemon();
 	const program = copyBuild(reloaded.directory);

@@ -1,4 +1,7 @@
-/** Earlier versions of files through a real daemon: listed, compared, put back with owner and mode; secret as the file. */
+/**
+ * File history through a real daemon: listing, diffing and restoring versions with their owner and mode, without
+ * leaking them.
+ */
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
@@ -16,7 +19,7 @@ const versionsOf = async (daemon: LocalDaemon, name: string): Promise<Version[]>
 		.filter(Boolean)
 		.map(line => JSON.parse(line) as Version);
 
-/** Changes come one after the other: each is kept before the next one. */
+/** Writes the file and waits until the history has `count` versions, so that consecutive writes are not merged. */
 const write = async (daemon: LocalDaemon, content: string, count: number): Promise<void> => {
 	await daemon.shell(`printf '${content}\\n' > "$1"/a`);
 	await waitFor(async () => (await versionsOf(daemon, 'a')).length === count, {
@@ -24,47 +27,43 @@ const write = async (daemon: LocalDaemon, content: string, count: number): Promi
 	});
 };
 
-nativeTest(
-	NEEDS,
-	'a file that was overwritten and removed comes back with its owner, mode and content',
-	async t => {
-		await using daemon = new LocalDaemon();
-		await daemon.start();
-		await daemon.shell('touch "$1"/a; chown 1234:5 "$1"/a; chmod 640 "$1"/a');
-		await waitFor(async () => (await versionsOf(daemon, 'a')).length > 0, {
-			what: 'a version',
-		});
-		const begin = (await versionsOf(daemon, 'a')).length;
-		await write(daemon, 'one', begin + 1);
-		await write(daemon, 'two', begin + 2);
-		const versions = await versionsOf(daemon, 'a');
-		const first = versions.at(-2)!.version.slice(0, 8);
-		t.is((await daemon.hfs('show', `a@${first}`)).stdout, 'one\n');
-		const diff = await daemon.hfs('diff', `${daemon.mountpoint}/a@${first}`);
-		t.true(diff.stdout.endsWith('-one\n+two\n'), diff.stdout + diff.stderr);
-		const wouldDo = await daemon.hfs('restore', `a@${first}`, '--dry-run');
-		t.regex(wouldDo.stdout, /^replace .*\/a, as of /);
-		t.is((await daemon.shell('cat "$1"/a')).stdout, 'two\n');
-		// Too large for the history.
-		await daemon.shell('seq 200000 >"$1"/a');
-		t.true((await daemon.hfs('diff', `a@${first}`)).stdout.endsWith('\n+200000\n'));
-		t.is((await daemon.hfs('restore', `a@${first}`)).exitCode, 6, 'it would be lost');
-		t.is((await daemon.shell('tail -n 1 "$1"/a')).stdout, '200000\n');
-		await daemon.shell('rm "$1"/a');
-		const restored = await daemon.hfs('restore', `a@${first}`);
-		t.is(restored.exitCode, 0, restored.stderr);
-		t.is(
-			(await daemon.shell('cat "$1"/a; stat -c %u:%g:%a "$1"/a; ls -A "$1"')).stdout,
-			'one\n1234:5:640\na\n',
-		);
-		t.is((await daemon.hfs('restore', 'a@0000')).exitCode, 6);
-		t.is((await daemon.hfs('history', 'never')).exitCode, 6);
-		const open = await daemon.exec(['find', `${daemon.backing}/.hekafs`, '-perm', '/077']);
-		t.is(open.stdout, '');
-	},
-);
+nativeTest(NEEDS, 'restores an overwritten and removed file with its owner, mode and content', async t => {
+	await using daemon = new LocalDaemon();
+	await daemon.start();
+	await daemon.shell('touch "$1"/a; chown 1234:5 "$1"/a; chmod 640 "$1"/a');
+	await waitFor(async () => (await versionsOf(daemon, 'a')).length > 0, {
+		what: 'a version',
+	});
+	const begin = (await versionsOf(daemon, 'a')).length;
+	await write(daemon, 'one', begin + 1);
+	await write(daemon, 'two', begin + 2);
+	const versions = await versionsOf(daemon, 'a');
+	const first = versions.at(-2)!.version.slice(0, 8);
+	t.is((await daemon.hfs('show', `a@${first}`)).stdout, 'one\n');
+	const diff = await daemon.hfs('diff', `${daemon.mountpoint}/a@${first}`);
+	t.true(diff.stdout.endsWith('-one\n+two\n'), diff.stdout + diff.stderr);
+	const wouldDo = await daemon.hfs('restore', `a@${first}`, '--dry-run');
+	t.regex(wouldDo.stdout, /^replace .*\/a, as of /);
+	t.is((await daemon.shell('cat "$1"/a')).stdout, 'two\n');
+	// Too large for the history.
+	await daemon.shell('seq 200000 >"$1"/a');
+	t.true((await daemon.hfs('diff', `a@${first}`)).stdout.endsWith('\n+200000\n'));
+	t.is((await daemon.hfs('restore', `a@${first}`)).exitCode, 6, 'the current content would be lost');
+	t.is((await daemon.shell('tail -n 1 "$1"/a')).stdout, '200000\n');
+	await daemon.shell('rm "$1"/a');
+	const restored = await daemon.hfs('restore', `a@${first}`);
+	t.is(restored.exitCode, 0, restored.stderr);
+	t.is(
+		(await daemon.shell('cat "$1"/a; stat -c %u:%g:%a "$1"/a; ls -A "$1"')).stdout,
+		'one\n1234:5:640\na\n',
+	);
+	t.is((await daemon.hfs('restore', 'a@0000')).exitCode, 6);
+	t.is((await daemon.hfs('history', 'never')).exitCode, 6);
+	const open = await daemon.exec(['find', `${daemon.backing}/.hekafs`, '-perm', '/077']);
+	t.is(open.stdout, '');
+});
 
-nativeTest(NEEDS, 'a symbolic link on the way leads no content into the history', async t => {
+nativeTest(NEEDS, 'does not follow a symbolic link when it archives content', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.exec(['sh', '-c', `mkdir ${daemon.directory}/out && echo secret > ${daemon.directory}/out/f`]);
@@ -72,13 +71,13 @@ nativeTest(NEEDS, 'a symbolic link on the way leads no content into the history'
 		`mkdir "$1"/d && echo mine > "$1"/d/f && mv "$1"/d "$1"/e && ln -s ${daemon.directory}/out "$1"/d && echo last > "$1"/g`,
 	);
 	await waitFor(async () => (await versionsOf(daemon, 'g')).length === 1, {
-		what: 'g is kept',
+		what: 'g is in the history',
 	});
 	const found = await daemon.exec(['grep', '-rl', 'secret', `${daemon.backing}/.hekafs`]);
 	t.is(found.stdout, '');
 });
 
-nativeTest(NEEDS, 'a directory that was built aside and renamed can be had again after rm -r', async t => {
+nativeTest(NEEDS, 'restores a directory that was renamed into place and later removed', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const made = await daemon.shell(
@@ -86,7 +85,7 @@ nativeTest(NEEDS, 'a directory that was built aside and renamed can be had again
 	);
 	t.is(made.exitCode, 0, made.stderr);
 	await waitFor(async () => (await versionsOf(daemon, 'tenants/acme/credential')).length === 1, {
-		what: 'the credential is kept',
+		what: 'the credential is in the history',
 	});
 	await daemon.shell('rm -r "$1"/tenants/acme');
 	const listed = await daemon.hfs('history', 'tenants/acme');
@@ -96,7 +95,7 @@ nativeTest(NEEDS, 'a directory that was built aside and renamed can be had again
 	t.is(restored.exitCode, 0, restored.stderr);
 	t.regex(restored.stdout, /tenants\/acme was missing and is made/);
 	await daemon.shell('rm -r "$1"/tenants/acme');
-	t.is((await daemon.hfs('restore', 'tenants/acme')).exitCode, 2, 'nobody is there to be asked');
+	t.is((await daemon.hfs('restore', 'tenants/acme')).exitCode, 2, 'no confirmation is possible');
 	const back = await daemon.hfs('restore', 'tenants/acme', '--yes');
 	t.is(back.exitCode, 0, back.stderr);
 	t.regex((await daemon.shell('ls "$1"/tenants/acme')).stdout, /^credential$/m);
@@ -104,7 +103,7 @@ nativeTest(NEEDS, 'a directory that was built aside and renamed can be had again
 	t.is((await daemon.shell('cat "$1"/tenants/acme/credential')).stdout, 'secret\n');
 });
 
-nativeTest(NEEDS, 'a removed directory comes back as closed as it was, without what was renamed', async t => {
+nativeTest(NEEDS, 'restores a removed directory with its permissions, omitting renamed files', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const made = await daemon.shell(
@@ -114,16 +113,16 @@ nativeTest(NEEDS, 'a removed directory comes back as closed as it was, without w
 	);
 	t.is(made.exitCode, 0, made.stderr);
 	await waitFor(async () => (await versionsOf(daemon, 'd/counter.new')).length === 1, {
-		what: 'all is kept',
+		what: 'all files are in the history',
 	});
 	await daemon.shell('mv "$1"/d/counter.new "$1"/d/counter');
 	await waitFor(async () => (await versionsOf(daemon, 'd/counter')).length === 1, {
-		what: 'the counter is kept',
+		what: 'the counter is in the history',
 	});
 	const look = `cd "$1" && find d -printf '%p %m %U:%G\\n' | sort`;
 	const before = (await daemon.shell(look)).stdout;
 	t.regex(before, /^d\/private 700 1000:1001$/m);
-	// As the hfs_* scripts remove: it disappears as a whole.
+	// The second variant removes it atomically, as the hfs_* scripts do.
 	for (const remove of ['rm -r "$1"/d', 'mkdir -p "$1"/.old && mv "$1"/d "$1"/.old/d && rm -r "$1"/.old']) {
 		await daemon.shell(remove);
 		const back = await daemon.hfs('restore', 'd', '--yes');
@@ -132,7 +131,7 @@ nativeTest(NEEDS, 'a removed directory comes back as closed as it was, without w
 		t.is((await daemon.shell(look)).stdout, before, remove);
 	}
 	await daemon.shell('rm -r "$1"/d');
-	// hekafsd writes the records of the last moment before it reads them.
+	// Reading the log flushes pending journal records.
 	await daemon.hfs('log');
 	await daemon.exec(['sh', '-c', `rm ${daemon.backing}/.hekafs/journal/*/*`]);
 	const unknown = await daemon.hfs('restore', 'd', '--yes');

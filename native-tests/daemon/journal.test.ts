@@ -1,4 +1,4 @@
-/** The journal of a real daemon: who did what, over restarts and kills; versions of files that no copy takes along. */
+/** The journal of a real daemon: records of changes and their callers, across restarts and crashes. */
 import {mkdirSync, rmSync, writeFileSync} from 'node:fs';
 import {dirname} from 'node:path';
 import {eventually, start} from '../support/child.ts';
@@ -31,7 +31,7 @@ const log = async (daemon: LocalDaemon, ...args: string[]): Promise<Line[]> =>
 
 nativeTest(
 	NEEDS,
-	'each change leaves a record: operation, path, caller, result; writes of a handle are one',
+	'records operation, path, caller and result of each change, and merges the writes of a handle',
 	async t => {
 		await using daemon = new LocalDaemon();
 		await daemon.start();
@@ -72,7 +72,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'after a restart counters grow; after kill -9 the gap is shown, not hidden', async t => {
+nativeTest(NEEDS, 'counters keep growing after a restart, and a gap after kill -9 is shown', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('echo 1 > "$1"/a');
@@ -99,10 +99,10 @@ nativeTest(NEEDS, 'after a restart counters grow; after kill -9 the gap is shown
 	t.true(after[5]!.counter! > before[3]!.counter!);
 });
 
-nativeTest(NEEDS, 'the records that a killed hekafsd had not written are written by the next', async t => {
+nativeTest(NEEDS, 'the next hekafsd writes the records that a killed one had not flushed', async t => {
 	await using daemon = new LocalDaemon();
 	const killed = await daemon.start();
-	// A file in the place of its directory: nothing can be written.
+	// A file in place of the journal directory makes every journal write fail.
 	const journals = `${daemon.backing}/.hekafs/journal`;
 	mkdirSync(dirname(journals), {recursive: true});
 	writeFileSync(journals, '');
@@ -120,7 +120,7 @@ nativeTest(NEEDS, 'the records that a killed hekafsd had not written are written
 	);
 });
 
-nativeTest(NEEDS, '--follow tells what comes', async t => {
+nativeTest(NEEDS, 'log --follow streams new records', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('echo 1 > "$1"/a');
@@ -135,7 +135,7 @@ nativeTest(NEEDS, '--follow tells what comes', async t => {
 	await untilTold(4);
 	await daemon.stop();
 	const {code, stdout} = await follower.result;
-	t.is(code, 5, 'a unit starts it again');
+	t.is(code, 5, 'a nonzero exit code lets a service manager restart it');
 	const lines = linesOf(stdout);
 	t.regex(JSON.stringify(lines.pop()), /^{"error":/);
 	t.deepEqual(
@@ -166,7 +166,7 @@ nativeTest(NEEDS, 'a version goes with its file through a rename, and no copy ta
 	t.not((await daemon.shell('setfattr -n user.hekafs.version -v 1 "$1"/b')).exitCode, 0);
 });
 
-nativeTest(NEEDS, 'the journal is out of reach through the overlay, for root too', async t => {
+nativeTest(NEEDS, 'the journal is unreachable through the overlay, even for root', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	await daemon.shell('echo 1 > "$1"/a');

@@ -1,4 +1,6 @@
-/** The life of a daemon on one machine: start, stop with files open, kill and take-over, second instances, side by side. */
+/**
+ * The daemon's lifecycle on one machine: start, stop with open files, takeover after a crash, and multiple instances.
+ */
 import {mkdirSync, readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {LocalDaemon} from '../support/local-daemon.ts';
@@ -9,7 +11,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-nativeTest(NEEDS, 'a local directory as backend: writable at once, healthy, status says so', async t => {
+nativeTest(NEEDS, 'a local backend is writable and healthy immediately', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	t.is(daemon.mountedType(), 'fuse.hekafs');
@@ -22,7 +24,7 @@ nativeTest(NEEDS, 'a local directory as backend: writable at once, healthy, stat
 	t.like(json, {backend: 'local', health: 'healthy'});
 });
 
-nativeTest(NEEDS, 'init fills the directory and refuses a second time', async t => {
+nativeTest(NEEDS, 'init populates the directory and refuses to run twice', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	t.is((await daemon.hfs('init')).exitCode, 0);
@@ -46,7 +48,7 @@ nativeTest(NEEDS, 'SIGTERM unmounts cleanly with files open', async t => {
 	await holder;
 });
 
-nativeTest(NEEDS, 'SIGTERM while it starts leaves no mount', async t => {
+nativeTest(NEEDS, 'SIGTERM during startup leaves no mount', async t => {
 	await using daemon = new LocalDaemon();
 	const running = daemon.spawn();
 	await waitFor(() => Promise.resolve(daemon.mountedType() === 'fuse.hekafs'), {
@@ -64,24 +66,24 @@ nativeTest(NEEDS, 'after kill -9 the next start takes the mount over', async t =
 	await daemon.shell('echo before > "$1"/kept');
 	running.child.kill('SIGKILL');
 	await running.ended;
-	t.is(daemon.mountedType(), 'fuse.hekafs', 'it waits for the next hekafsd');
+	t.is(daemon.mountedType(), 'fuse.hekafs', 'the mount waits for the next hekafsd');
 	await daemon.start();
 	t.is((await daemon.shell('cat "$1"/kept')).stdout, 'before\n');
 	t.is((await daemon.hfs('status')).exitCode, 0);
 });
 
-nativeTest(NEEDS, 'a second instance refuses and says which one runs', async t => {
+nativeTest(NEEDS, 'a second instance refuses to start and names the running one', async t => {
 	await using daemon = new LocalDaemon();
 	const first = await daemon.start();
 	const second = daemon.spawn();
 	t.is((await second.ended).exitCode, 8);
 	t.true(second.output().includes(String(first.child.pid)), second.output());
-	t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0, 'the first goes on');
+	t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0, 'the first instance keeps running');
 });
 
 nativeTest(
 	NEEDS,
-	'another --run does not make the state or the mount point of a live daemon free',
+	'a different --run does not allow sharing the state directory or mount point of a running daemon',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const first = await daemon.start();
@@ -91,7 +93,7 @@ nativeTest(
 		const sameMount = daemon.spawn({'--run': `${daemon.run}-2`, '--state': `${daemon.state}-2`});
 		t.is((await sameMount.ended).exitCode, 8, sameMount.output());
 		t.true(sameMount.output().includes(daemon.mountpoint), sameMount.output());
-		t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0, 'the first goes on');
+		t.is((await daemon.shell('stat "$1"/.hekafs/healthy')).exitCode, 0, 'the first instance keeps running');
 	},
 );
 
@@ -105,7 +107,7 @@ nativeTest(NEEDS, 'two daemons run side by side', async t => {
 	t.is((await two.shell('cat "$1"/x')).stdout, '2\n');
 });
 
-nativeTest(NEEDS, 'a mount point that is not empty is refused, and nothing in it is touched', async t => {
+nativeTest(NEEDS, 'refuses a non-empty mount point and leaves its content untouched', async t => {
 	await using daemon = new LocalDaemon();
 	mkdirSync(daemon.mountpoint);
 	writeFileSync(path.join(daemon.mountpoint, 'precious'), 'data');
@@ -115,7 +117,7 @@ nativeTest(NEEDS, 'a mount point that is not empty is refused, and nothing in it
 	t.is(readFileSync(path.join(daemon.mountpoint, 'precious'), 'utf8'), 'data');
 });
 
-nativeTest(NEEDS, 'what lies below the mount point can not be written while it is not mounted', async t => {
+nativeTest(NEEDS, 'the bare mount point is not writable while unmounted', async t => {
 	await using daemon = new LocalDaemon();
 	const running = await daemon.start();
 	running.child.kill('SIGTERM');
@@ -125,7 +127,7 @@ nativeTest(NEEDS, 'what lies below the mount point can not be written while it i
 	t.regex(write.stderr, /Operation not permitted/);
 });
 
-nativeTest(NEEDS, 'names with newlines and bytes that are not UTF-8 are kept as they are', async t => {
+nativeTest(NEEDS, 'preserves names with newlines and invalid UTF-8', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
 	const made = await daemon.shell(
@@ -137,7 +139,7 @@ nativeTest(NEEDS, 'names with newlines and bytes that are not UTF-8 are kept as 
 
 nativeTest(
 	NEEDS,
-	'--daemonize returns when the overlay is mounted; the daemon goes on and ends by SIGTERM',
+	'--daemonize returns once the overlay is mounted, and the daemon stops on SIGTERM',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const running = daemon.spawn({}, {env: {}});
@@ -153,10 +155,10 @@ nativeTest(
 		const pid = Number(readFileSync(path.join(daemon.run, 'hekafsd.pid'), 'utf8'));
 		process.kill(pid, 'SIGTERM');
 		await waitFor(() => Promise.resolve(daemon.mountedType() === undefined), {
-			what: 'it is unmounted',
+			what: 'the overlay is unmounted',
 		});
 		await waitFor(async () => (await daemon.exec(['kill', '-0', String(pid)])).exitCode !== 0, {
-			what: 'it has ended',
+			what: 'the daemon has exited',
 		});
 	},
 );

@@ -1,11 +1,11 @@
-/** The figures of a real hekafsd: what is done to files is counted, and why writes are refused. */
+/** The metrics of a real hekafsd: operation counts and the reasons for refused writes. */
 import {setTimeout} from 'node:timers/promises';
 import {queryControl} from '../../src/http/control-client.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** The value of a sample; NaN when there is none. */
+/** Returns the value of a sample, or NaN if it is missing. */
 const valueIn = (text: string, sample: string): number =>
 	Number(
 		text
@@ -14,7 +14,7 @@ const valueIn = (text: string, sample: string): number =>
 			?.slice(sample.length + 1) ?? 'NaN',
 	);
 
-/** What `GET /metrics` answers, once it no longer gives what it had before: it renews that once a second. */
+/** Fetches `GET /metrics` after its one-second cache has expired. */
 const served = async (daemon: LocalDaemon): Promise<string> => {
 	await setTimeout(1100);
 	return queryControl('/metrics', {socketPath: `${daemon.run}/control.sock`});
@@ -37,31 +37,26 @@ nativeTest(['root', 'fuse'], 'operations are counted by kind and result, and tim
 	const spent = more('hekafs_operation_duration_seconds_sum{kind="write"}');
 	t.true(spent > 0 && spent < 5, String(spent));
 
-	// The sentinel tells the same, at most 10 s later.
+	// The sentinel file has the same values at most 10 s later.
 	const sentinel = async (): Promise<string> => (await daemon.shell('cat "$1/.hekafs/metrics"')).stdout;
 	const counted = 'hekafs_operations_total{kind="write",result="ok"}';
 	await waitFor(async () => valueIn(await sentinel(), counted) === valueIn(after, counted), {
-		what: 'the sentinel file has the figures',
+		what: 'the sentinel file has the new values',
 	});
 });
 
-nativeTest(
-	['root', 'fuse'],
-	'refusals are counted by the reason that the reason file tells first',
-	async t => {
-		await using daemon = new LocalDaemon();
-		// No filesystem can be found: this node is no member of a cluster.
-		await daemon.start({'--backend': 'gluster'});
-		await waitFor(async () => /^no-|^members-/.test((await daemon.shell('cat "$1/.hekafs/reason"')).stdout), {
-			what: 'the loop has looked',
-		});
-		const code = (await daemon.shell('cat "$1/.hekafs/reason"')).stdout.split('\t')[0]!;
-		for (let i = 0; i < 3; i++)
-			t.regex((await daemon.shell('chmod 755 "$1"')).stderr, /Read-only file system/);
-		const refusing = await served(daemon);
-		t.is(valueIn(refusing, `hekafs_refusals_total{reason="${code}"}`), 3);
-		t.is(valueIn(refusing, 'hekafs_operations_total{kind="change",result="refused"}'), 3);
-		t.is(valueIn(refusing, `hekafs_reason{code="${code}"}`), 1);
-		t.is(valueIn(refusing, 'hekafs_gate_open'), 0);
-	},
-);
+nativeTest(['root', 'fuse'], 'refusals are counted under the first reason in the reason file', async t => {
+	await using daemon = new LocalDaemon();
+	// This node is not a cluster member, so it finds no filesystem.
+	await daemon.start({'--backend': 'gluster'});
+	await waitFor(async () => /^no-|^members-/.test((await daemon.shell('cat "$1/.hekafs/reason"')).stdout), {
+		what: 'the control loop has reported a reason',
+	});
+	const code = (await daemon.shell('cat "$1/.hekafs/reason"')).stdout.split('\t')[0]!;
+	for (let i = 0; i < 3; i++) t.regex((await daemon.shell('chmod 755 "$1"')).stderr, /Read-only file system/);
+	const refusing = await served(daemon);
+	t.is(valueIn(refusing, `hekafs_refusals_total{reason="${code}"}`), 3);
+	t.is(valueIn(refusing, 'hekafs_operations_total{kind="change",result="refused"}'), 3);
+	t.is(valueIn(refusing, `hekafs_reason{code="${code}"}`), 1);
+	t.is(valueIn(refusing, 'hekafs_gate_open'), 0);
+});

@@ -1,11 +1,14 @@
-/** mv(1) over GlusterFS, which does not know the flag that it tries first: one record each time, and one question to the validators. */
+/**
+ * GlusterFS rejects the rename flag that mv(1) tries first. The retry must not duplicate the journal record or the
+ * validation.
+ */
 import {endBackings, overGluster} from '../support/backings.ts';
 import {LocalDaemon} from '../support/local-daemon.ts';
 import {PluginFolder} from '../support/plugin-folder.ts';
 
 endBackings();
 
-overGluster('mv leaves one record, and is refused once', async (t, {one}) => {
+overGluster('mv produces one journal record and one rejection', async (t, {one}) => {
 	await using daemon = new LocalDaemon();
 	const plugins = new PluginFolder(daemon);
 	plugins.validator('json.mjs', ['*.json'], 'JSON.parse(file.text)');

@@ -1,4 +1,4 @@
-/** The next hekafsd takes over what users have open, after `hfs_config reload` and after kill -9. */
+/** A new hekafsd takes over everything that clients have open, after `hfs_config reload` and after kill -9. */
 import {mkdirSync, readFileSync, renameSync, symlinkSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -15,13 +15,16 @@ import {waitFor} from '../support/wait-for.ts';
 const RELOADS = 5;
 const KILLS = 9;
 
-/** As a container has it: a mount namespace of its own, which hears of no later mount. */
+/**
+ * Returns a command prefix that bind-mounts a directory in a private mount namespace, which sees no later mounts, as
+ * in a container.
+ */
 const inContainer = (from: string, to: string): readonly string[] => [
 	...['unshare', '--mount', '--propagation', 'private'],
 	...['sh', '-c', 'mount --bind "$1" "$2" && shift 2 && exec "$@"', 'sh', from, to],
 ];
 
-/** Starts programs that have all kinds of things open. @returns checks that none of them has noticed anything */
+/** Starts clients with files and locks open. Returns a function that asserts that none of them noticed a restart. */
 const use = async (
 	t: ExecutionContext,
 	daemon: LocalDaemon,
@@ -77,9 +80,9 @@ const everythingGoesOn = async (
 
 nativeTest(
 	['root', 'fuse'],
-	'reload: open, removed and mapped files, locks, who waits for one, listings and working directories go on',
+	'reload preserves open, unlinked and mapped files, locks, lock waiters, listings and working directories',
 	async t =>
-		// As in most containers, where no process may look into another.
+		// Without CAP_SYS_PTRACE, as in most containers.
 		everythingGoesOn(
 			t,
 			{times: RELOADS, prefix: ['setpriv', '--bounding-set', '-sys_ptrace']},
@@ -98,27 +101,31 @@ nativeTest(
 
 const untilSettled = async (daemon: LocalDaemon): Promise<void> => {
 	await waitFor(() => /"attempts":0/.test(readFileSync(path.join(daemon.run, 'anchor.json'), 'utf8')), {
-		what: 'hekafsd has lived for a while',
+		what: 'the takeover attempt counter is reset',
 	});
 };
 
-nativeTest(['root', 'fuse'], 'kill -9: all of that goes on with the next hekafsd', async t => {
-	let kills = 0;
-	await everythingGoesOn(t, {times: KILLS, env: WHILE_KILLED}, async (daemon, running) => {
-		// If three in a row die at once, the mount is given up.
-		if (++kills % 3 === 0) await untilSettled(daemon);
-		else await delay(Math.random() * 100);
-		running.child.kill('SIGKILL');
-		await running.ended;
-		const next = await daemon.start();
-		t.regex(next.output(), /taking over from the hekafsd that was killed/);
-		return next;
-	});
-});
+nativeTest(
+	['root', 'fuse'],
+	'kill -9 preserves open files, locks, lock waiters, listings and working directories',
+	async t => {
+		let kills = 0;
+		await everythingGoesOn(t, {times: KILLS, env: WHILE_KILLED}, async (daemon, running) => {
+			// After three crashes in quick succession, the mount would be aborted.
+			if (++kills % 3 === 0) await untilSettled(daemon);
+			else await delay(Math.random() * 100);
+			running.child.kill('SIGKILL');
+			await running.ended;
+			const next = await daemon.start();
+			t.regex(next.output(), /taking over from the hekafsd that was killed/);
+			return next;
+		});
+	},
+);
 
 nativeTest(
 	['root', 'fuse'],
-	'in the background the next hekafsd starts by itself, after an abort, too',
+	'a daemonized hekafsd restarts automatically after SIGKILL and SIGABRT',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const inBackground = ['prlimit', '--core=0', process.execPath, hekafsdPath, '--daemonize'];
@@ -130,14 +137,14 @@ nativeTest(
 			for (const [i, signal] of (['SIGKILL', 'SIGABRT'] as const).entries()) {
 				process.kill(pid(), signal);
 				await waitFor(() => log().split('hekafsd: mounted').length === i + 3, {
-					what: 'the next one has started',
+					what: 'the next hekafsd has started',
 				});
 			}
 			await check(log());
 		} finally {
 			const last = identityOf(pid());
 			process.kill(last.pid, 'SIGTERM');
-			await waitFor(() => hasEnded(last), {what: 'hekafsd has ended'});
+			await waitFor(() => hasEnded(last), {what: 'hekafsd has exited'});
 		}
 		t.is(daemon.mountedType(), undefined, 'a stop unmounts');
 	},
@@ -145,13 +152,13 @@ nativeTest(
 
 nativeTest(
 	['root', 'fuse'],
-	"the kernel's limit on requests stays that of the mount, whatever the machine has now",
+	"a takeover retains the mount's kernel request timeout, even if the sysctl has changed",
 	async t => {
 		await using daemon = new LocalDaemon();
 		const running = await daemon.start();
 		running.child.kill('SIGKILL');
 		await running.ended;
-		// In place of sysctl, which would change it for all mounts of the machine.
+		// Edits the saved value, because the sysctl would affect all mounts on the machine.
 		const note = path.join(daemon.run, 'anchor.json');
 		const limits = '"requestLimits":{"defaultS":0,"maxS":4711}';
 		writeFileSync(note, readFileSync(note, 'utf8').replace(/"requestLimits":\{.*?\}/, limits));
@@ -161,7 +168,7 @@ nativeTest(
 	},
 );
 
-/** Kills hekafsd just before or after it names its own anchor, while the former one is there, too. */
+/** Kills hekafsd just before or after it records its own state holder, while the previous one still runs. */
 const DIES_BETWEEN_ANCHORS = `const fs = require('node:fs');
 const {renameSync: rename} = fs;
 fs.renameSync = (from, to) => {
@@ -170,7 +177,7 @@ fs.renameSync = (from, to) => {
 	process.kill(process.pid, 'SIGKILL');
 };`;
 
-nativeTest(['root', 'fuse'], 'kill -9 while there are two anchors: one goes, the mount stays', async t => {
+nativeTest(['root', 'fuse'], 'the mount survives kill -9 while two state holders exist', async t => {
 	const moments = ['before', 'after'];
 	await everythingGoesOn(t, {times: moments.length, env: WHILE_KILLED}, async (daemon, running) => {
 		const moment = moments.shift()!;
@@ -187,7 +194,7 @@ nativeTest(['root', 'fuse'], 'kill -9 while there are two anchors: one goes, the
 	});
 });
 
-/** As on a very slow machine: the start has taken a minute, and the first look at the mount misses its deadline. */
+/** Simulates a very slow machine: startup takes a minute, and the first probe of the mount times out. */
 const STARTED_LONG_AGO = `const {now} = performance; performance.now = () => now.call(performance) + 60_000;`;
 const LISTS_SLOWLY = `const fs = require('node:fs/promises'), {readdir} = fs, later = require('node:timers/promises').setTimeout;
 let first;
@@ -196,7 +203,7 @@ fs.readdir = async (path, ...rest) => {
 	return readdir(path, ...rest);
 };`;
 
-nativeTest(['root', 'fuse'], 'kill -9, and the next hekafsd starts slowly: writers wait for it', async t => {
+nativeTest(['root', 'fuse'], 'writers wait for a hekafsd that starts slowly after kill -9', async t => {
 	await everythingGoesOn(t, {times: 1, env: WHILE_KILLED}, async (daemon, running) => {
 		const program = copyBuild(path.join(daemon.directory, 'slow'));
 		prepend(program, STARTED_LONG_AGO);
@@ -213,7 +220,7 @@ nativeTest(['root', 'fuse'], 'kill -9, and the next hekafsd starts slowly: write
 const MOMENTS = 6;
 const MOMENT_MS = 130;
 
-nativeTest(['root', 'fuse'], 'kill -9 at any moment of a reload, and while the next one starts', async t => {
+nativeTest(['root', 'fuse'], 'clients survive kill -9 at any point of a reload or a takeover', async t => {
 	let moment = 0;
 	await everythingGoesOn(t, {times: 2 * MOMENTS, env: WHILE_KILLED}, async (daemon, running) => {
 		await untilSettled(daemon);
@@ -237,7 +244,7 @@ nativeTest(['root', 'fuse'], 'kill -9 at any moment of a reload, and while the n
 	});
 });
 
-/** Writes a file in two parts; says "waiting" in between, and goes on at SIGTERM. */
+/** Writes a file in two parts. Prints "waiting" in between and continues on SIGTERM. */
 const IN_PARTS = `import os, signal, sys
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 fd = os.open(sys.argv[1], os.O_WRONLY | os.O_TRUNC)
@@ -250,7 +257,7 @@ except OSError as error: print(error.strerror)`;
 
 nativeTest(
 	['root', 'fuse'],
-	'a file that is being written for a validator: neither lost nor accepted too early',
+	'content staged for a validator survives a restart and is not committed early',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
@@ -277,7 +284,7 @@ nativeTest(
 	},
 );
 
-/** Tries to make the file something else than JSON, again and again; says how often it was refused, and when it was not. */
+/** Repeatedly writes invalid JSON. Prints each accepted write, and finally whether any was rejected. */
 const SPOIL = `import errno, os, signal, sys, time
 ended = []
 signal.signal(signal.SIGTERM, lambda *_: ended.append(1))
@@ -296,7 +303,7 @@ print('refused', refused > 0, flush=True)`;
 
 nativeTest(
 	['root', 'fuse'],
-	'reload: validators go on refusing, also one that lies in the filesystem itself',
+	'validators keep rejecting during a reload, even if stored in the filesystem itself',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);

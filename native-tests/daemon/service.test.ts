@@ -1,4 +1,4 @@
-/** hekafsd under a service manager: what it tells it (the protocol of sd_notify), and the units that the package installs. */
+/** Tests hekafsd under a service manager: the sd_notify protocol and the units that the package installs. */
 import {spawn} from 'node:child_process';
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -12,11 +12,11 @@ import {waitFor} from '../support/wait-for.ts';
 interface Datagram {
 	readonly lines: readonly string[];
 	readonly pid: number;
-	/** Whether the overlay was mounted when it came. */
+	/** Whether the overlay was mounted when the datagram arrived. */
 	readonly mounted: boolean;
 }
 
-/** A service manager's end of the socket, in a process of its own. */
+/** The service manager's end of the notify socket, in a separate process. */
 class NotifySocket implements AsyncDisposable {
 	readonly name: string;
 	readonly #child;
@@ -58,12 +58,12 @@ class NotifySocket implements AsyncDisposable {
 
 const NEEDS = ['root', 'fuse'] as const;
 
-nativeTest(NEEDS, 'ready once the overlay is mounted, then signs of life, then stopping', async t => {
+nativeTest(NEEDS, 'sends READY once mounted, then watchdog pings, then STOPPING', async t => {
 	await using daemon = new LocalDaemon();
 	await using manager = new NotifySocket(path.join(daemon.directory, 'notify'), daemon.mountpoint);
 	await manager.bound();
 	const {child, ended} = daemon.spawn({}, {env: {NOTIFY_SOCKET: manager.name, WATCHDOG_USEC: '400000'}});
-	await manager.until('three signs of life', () => manager.count('WATCHDOG=1') >= 3);
+	await manager.until('three watchdog pings', () => manager.count('WATCHDOG=1') >= 3);
 	const [first] = manager.datagrams;
 	t.true(first?.lines.includes('READY=1'));
 	t.is(first?.mounted, true);
@@ -71,9 +71,9 @@ nativeTest(NEEDS, 'ready once the overlay is mounted, then signs of life, then s
 	t.is(manager.count('READY=1'), 1);
 	t.true(
 		manager.datagrams.every(({pid}) => pid === child.pid),
-		'NotifyAccess=main takes nobody else',
+		'NotifyAccess=main accepts only the main process',
 	);
-	// A daemon whose main thread is stuck gives no sign of life: that is what the watchdog is for.
+	// A daemon with a stuck main thread must stop pinging the watchdog.
 	child.kill('SIGSTOP');
 	const before = manager.count('WATCHDOG=1');
 	await new Promise(resolve => setTimeout(resolve, 1000));
@@ -86,7 +86,7 @@ nativeTest(NEEDS, 'ready once the overlay is mounted, then signs of life, then s
 
 nativeTest(
 	NEEDS,
-	'an abstract socket; a watchdog that is meant for another process; a manager that is gone',
+	'handles an abstract socket, a watchdog for another PID and a missing service manager',
 	async t => {
 		await using daemon = new LocalDaemon();
 		{
@@ -94,16 +94,16 @@ nativeTest(
 			await manager.bound();
 			const env = {NOTIFY_SOCKET: manager.name, WATCHDOG_USEC: '100000', WATCHDOG_PID: String(process.pid)};
 			const {child, ended} = daemon.spawn({}, {env});
-			await manager.until('it is ready', () => manager.count('READY=1') === 1);
+			await manager.until('hekafsd is ready', () => manager.count('READY=1') === 1);
 			child.kill('SIGTERM');
 			await ended;
 			t.is(manager.count('WATCHDOG=1'), 0);
 		}
 		const alone = daemon.spawn({}, {env: {NOTIFY_SOCKET: path.join(daemon.directory, 'nobody')}});
-		// On another output than that it is mounted, so in any order.
+		// The two lines go to different streams, so their order is undefined.
 		const said = [/hekafsd: mounted/, /the service manager can't be told \(.*nobody: errno 2\)/];
 		await waitFor(async () => Promise.resolve(said.every(each => each.test(alone.output()))), {
-			what: 'it is mounted all the same, and says that nobody can be told',
+			what: 'hekafsd mounts and logs the notify failure',
 		});
 	},
 );
@@ -112,10 +112,10 @@ const UNITS = ['hekafsd.service', 'etc-hekafs.mount', 'etc-hekafs.automount'] as
 const unit = (name: (typeof UNITS)[number]): string =>
 	readFileSync(path.join(repositoryPath, 'packaging/systemd', name), 'utf8');
 
-nativeTest(['systemd-analyze'], 'the units are right for systemd', async t => {
+nativeTest(['systemd-analyze'], 'the units pass systemd-analyze verify', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-units-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
-	// It looks whether the program is there, and reads no documents.
+	// systemd-analyze checks that the executables exist.
 	for (const name of UNITS)
 		writeFileSync(
 			path.join(directory, name),
@@ -129,29 +129,25 @@ nativeTest(['systemd-analyze'], 'the units are right for systemd', async t => {
 	t.is(verified.stderr, '');
 });
 
-nativeTest(
-	NEEDS,
-	'with the capabilities of the unit, no new privileges and its kinds of sockets, all works',
-	async t => {
-		const capabilities = [...unit('hekafsd.service').matchAll(/^CapabilityBoundingSet=(.*)$/gm)]
-			.flatMap(([, list]) => list!.split(' '))
-			.map(name => `+${name.slice('CAP_'.length).toLowerCase()}`);
-		t.true(capabilities.includes('+sys_admin'));
-		await using daemon = new LocalDaemon();
-		const prefix = ['setpriv', '--no-new-privs', `--bounding-set=-all,${capabilities.join(',')}`];
-		const {child, ended, output} = daemon.spawn({}, {prefix});
-		await waitFor(
-			async () => Promise.resolve(output().includes('hekafsd: mounted') || child.exitCode !== null),
-			{
-				what: 'it is mounted',
-			},
-		);
-		const work = await daemon.shell(
-			`cd "$1" && echo x >f && chown 1234:1234 f && chmod 4755 f && test -u f && mknod p p && mknod c c 1 3 && touch -d @5 f &&
+nativeTest(NEEDS, "works with the unit's capability bounding set and no_new_privs", async t => {
+	const capabilities = [...unit('hekafsd.service').matchAll(/^CapabilityBoundingSet=(.*)$/gm)]
+		.flatMap(([, list]) => list!.split(' '))
+		.map(name => `+${name.slice('CAP_'.length).toLowerCase()}`);
+	t.true(capabilities.includes('+sys_admin'));
+	await using daemon = new LocalDaemon();
+	const prefix = ['setpriv', '--no-new-privs', `--bounding-set=-all,${capabilities.join(',')}`];
+	const {child, ended, output} = daemon.spawn({}, {prefix});
+	await waitFor(
+		async () => Promise.resolve(output().includes('hekafsd: mounted') || child.exitCode !== null),
+		{
+			what: 'the overlay is mounted',
+		},
+	);
+	const work = await daemon.shell(
+		`cd "$1" && echo x >f && chown 1234:1234 f && chmod 4755 f && test -u f && mknod p p && mknod c c 1 3 && touch -d @5 f &&
 		setfattr -n user.a -v b f && setpriv --reuid 1234 --regid 1234 --clear-groups sh -c 'echo y >>f' && flock f true && cat f`,
-		);
-		t.is(work.stdout, 'x\ny\n', work.stderr + output());
-		child.kill('SIGTERM');
-		t.is((await ended).exitCode, 0, output());
-	},
-);
+	);
+	t.is(work.stdout, 'x\ny\n', work.stderr + output());
+	child.kill('SIGTERM');
+	t.is((await ended).exitCode, 0, output());
+});

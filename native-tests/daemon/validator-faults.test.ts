@@ -1,4 +1,7 @@
-/** Validators that loop, eat memory, crash, exit, flood: none of it reaches the daemon, and what it does to files is decided. */
+/**
+ * Validators that loop, exhaust memory, crash, exit or flood their output do not affect the daemon and have a defined
+ * result.
+ */
 import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
@@ -10,7 +13,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = ['root', 'fuse'] as const;
 
-/** A body that does this to files with the word, and accepts all others. */
+/** Returns a validator body that runs `code` for files that contain `trigger` and accepts all others. */
 const when = (word: string, does: string): string => `if (file.text.includes('${word}')) { ${does} }`;
 
 const FAULTS: readonly (readonly [string, string, RegExp])[] = [
@@ -21,25 +24,25 @@ const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 		/took longer than 5 s/,
 	],
 	[
-		'objects without end',
+		'unbounded object allocation',
 		'const a = []; for (;;) a.push({a, b: String(Math.random())});',
 		/it was ended by SIG|took longer/,
 	],
 	[
-		'buffers without end',
+		'unbounded buffer allocation',
 		'const a = []; for (;;) a.push(Buffer.alloc(1 << 26, 1));',
 		/allocation failed|Failed to allocate|took longer|it was ended/,
 	],
 	['an exit', 'process.exit(0)', /it ended with exit code 0/],
 	['a crash', 'process.abort()', /it was ended by SIGABRT/],
 	[
-		'an exception of its own',
+		'an uncaught exception',
 		'setTimeout(() => { throw new Error("late"); }); await new Promise(() => 0)',
 		/it ended with exit code 1.*late/,
 	],
 	['something of its own', 'process.send("hello")', /it sent something of its own/],
 	[
-		'output without end',
+		'unbounded output',
 		'for (;;) process.stdout.write("x".repeat(65536))',
 		/took longer|it ended|it was ended/,
 	],
@@ -52,7 +55,7 @@ const write = async (daemon: LocalDaemon, name: string, text: string) =>
 const children = (pid: number): number[] =>
 	readFileSync(`/proc/${pid}/task/${pid}/children`, 'latin1').trim().split(' ').filter(Boolean).map(Number);
 
-/** What runs for admins: hekafsd's only child has started it. */
+/** Lists the plugin processes: the children of hekafsd's launcher. */
 const started = (hekafsd: number): number[] => children(hekafsd).flatMap(children);
 
 const goesOn = async (
@@ -68,7 +71,7 @@ const goesOn = async (
 
 nativeTest(
 	NEEDS,
-	'whatever a validator does, the file is refused by name and the next one is looked at',
+	'a failing validator rejects the file under its own name, and later files are still validated',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
@@ -91,7 +94,7 @@ nativeTest(
 		}
 		const counted = /hekafs_validations_total\{validator="v0\.mjs",result="failed"\} \d+\n/;
 		await waitFor(async () => counted.test((await daemon.shell('cat "$1"/.hekafs/metrics')).stdout), {
-			what: 'the metrics tell of it',
+			what: 'the metrics count the failure',
 		});
 		t.regex((await daemon.hfs('plugins')).stdout, /v0\.mjs/);
 	},
@@ -99,7 +102,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'commands: consent, refusal, a loop, an end without word; what they have started ends with them',
+	'command validators accept, reject and time out, and their children are killed with them',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
@@ -121,7 +124,7 @@ nativeTest(
 			/words\tthe validator failed: it took longer than 5 s\n$/,
 		);
 		await waitFor(() => started(running.child.pid!).length === 0, {
-			what: 'no process stays',
+			what: 'no validator process remains',
 		});
 		await goesOn(t, daemon, running, 'after the loop');
 	},
@@ -129,7 +132,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'while validators loop, sentinels and other files answer; writers get their answer in time',
+	'looping validators delay neither sentinels nor other files, and their writers time out',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);
@@ -140,7 +143,7 @@ nativeTest(
 			sentinel: 'stat "$1"/.hekafs/writable',
 			other: 'cat "$1"/other && echo other > "$1"/other',
 		} as const;
-		/** How long it took, the start of a shell included. */
+		/** Returns the latency of a check in milliseconds, including the shell's startup. */
 		const look = async (what: keyof typeof LOOKS): Promise<number> => {
 			const {exitCode, stderr, elapsedMs} = await daemon.shell(LOOKS[what]);
 			t.is(exitCode, 0, stderr);
@@ -155,18 +158,21 @@ nativeTest(
 		while (!state.done)
 			for (const what of ['sentinel', 'other'] as const)
 				slowest[what] = Math.max(slowest[what], await look(what));
-		// Without the time limit the deadline would have ended them, with another error.
+		// Without the validator timeout, the request deadline would have produced a different error.
 		for (const {stderr} of await all) t.regex(stderr, /Invalid argument/);
 		const took = performance.now() - began;
 		t.log(
-			`12 writers answered in ${Math.round(took)} ms; meanwhile a sentinel within ${Math.round(slowest.sentinel)} ms, another file within ${Math.round(slowest.other)} ms, the start of a shell included`,
+			`12 writers finished in ${Math.round(took)} ms; slowest sentinel check ${Math.round(slowest.sentinel)} ms, slowest other file ${Math.round(slowest.other)} ms, including shell startup`,
 		);
-		t.true(slowest.sentinel < 3000 + 10 * calm.sentinel, `${slowest.sentinel} ms, calm ${calm.sentinel} ms`);
-		t.true(slowest.other < 5000 + 10 * calm.other, `${slowest.other} ms, calm ${calm.other} ms`);
+		t.true(
+			slowest.sentinel < 3000 + 10 * calm.sentinel,
+			`${slowest.sentinel} ms, baseline ${calm.sentinel} ms`,
+		);
+		t.true(slowest.other < 5000 + 10 * calm.other, `${slowest.other} ms, baseline ${calm.other} ms`);
 	},
 );
 
-nativeTest(NEEDS, '--validator-failure accept: a content without an answer is the file', async t => {
+nativeTest(NEEDS, '--validator-failure accept commits content when the validator fails', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	folder.validator('exits.mjs', ['*.txt'], 'process.exit(3)');
@@ -178,7 +184,7 @@ nativeTest(NEEDS, '--validator-failure accept: a content without an answer is th
 	t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n');
 });
 
-nativeTest(NEEDS, 'kill -9 of hekafsd leaves no process of a validator', async t => {
+nativeTest(NEEDS, 'kill -9 of hekafsd leaves no validator process', async t => {
 	await using daemon = new LocalDaemon();
 	const folder = new PluginFolder(daemon);
 	folder.validator('idle.mjs', ['*.txt'], 'return');
@@ -188,7 +194,7 @@ nativeTest(NEEDS, 'kill -9 of hekafsd leaves no process of a validator', async t
 	t.is(before.length, 1);
 	running.child.kill('SIGKILL');
 	await running.ended;
-	await waitFor(() => !before.some(pid => readable(pid)), {what: 'no process stays'});
+	await waitFor(() => !before.some(pid => readable(pid)), {what: 'no validator process remains'});
 });
 
 const readable = (pid: number): boolean => {
@@ -201,7 +207,7 @@ const readable = (pid: number): boolean => {
 
 nativeTest(
 	NEEDS,
-	'files that can not be used are left out with a reason, and --check-config says it',
+	'unusable plugin files are skipped with a reason, which --check-config reports',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const folder = new PluginFolder(daemon);

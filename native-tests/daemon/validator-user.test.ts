@@ -29,7 +29,7 @@ const credentials = readFileSync('/proc/self/status', 'utf8').split('\\n').filte
 	);
 };
 
-/** Writes a file that a validator refuses. @returns the validator's message, with single spaces */
+/** Writes a file that a validator rejects and returns the validator's message, with whitespace collapsed. */
 const refusalOf = async (daemon: LocalDaemon, name: string): Promise<string> => {
 	await daemon.shell(`/bin/echo x >"$1"/${name}`);
 	const line = await waitFor(
@@ -151,7 +151,7 @@ nativeTest(NEEDS, 'an unresponsive validator dies with the process that started 
 	const validator = identityOf(childrenOf(launcher)[0]!);
 	t.teardown(() => hasEnded(validator) || process.kill(validator.pid, 'SIGKILL'));
 	process.kill(launcher, 'SIGKILL');
-	await waitFor(() => hasEnded(validator), {what: 'the validator has ended'});
+	await waitFor(() => hasEnded(validator), {what: 'the validator has exited'});
 	t.pass();
 });
 

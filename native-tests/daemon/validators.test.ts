@@ -1,4 +1,7 @@
-/** Validators: what they refuse never becomes the file, by whichever way it comes; who writes is told; others see the old content. */
+/**
+ * Rejected content never reaches the file by any system call: the writer gets an error, and readers see the old
+ * content.
+ */
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
@@ -11,7 +14,9 @@ const NEEDS = ['root', 'fuse'] as const;
 const JSON_CHECK = 'JSON.parse(file.text)';
 const OLD = '{"old":1}\n';
 
-/** Runs Python on the mount point, in a child. @returns the name of the errno that ended it, or `ok` */
+/**
+ * Runs Python code on the mount point. Returns its output, followed by `ok` or the name of the errno that it raised.
+ */
 const python = async (daemon: LocalDaemon, code: string): Promise<string> => {
 	const lines = code.split('\n').map(line => `  ${line}`);
 	const program = [
@@ -28,7 +33,7 @@ const python = async (daemon: LocalDaemon, code: string): Promise<string> => {
 	return result.stdout.trim() + result.stderr;
 };
 
-/** A daemon with a file `a.json` and a validator of JSON; `plain` is no business of it. */
+/** Starts the daemon with a JSON validator for `*.json` and a file `a.json`. */
 const validating = async (daemon: LocalDaemon): Promise<void> => {
 	const folder = new PluginFolder(daemon);
 	folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
@@ -39,7 +44,7 @@ const validating = async (daemon: LocalDaemon): Promise<void> => {
 const read = async (daemon: LocalDaemon, name: string): Promise<string> =>
 	(await daemon.exec(['cat', path.join(daemon.mountpoint, name)])).stdout;
 
-/** What others see, who look at the backing. */
+/** Reads a file directly from the backing, as another node would see it. */
 const below = (daemon: LocalDaemon, name: string): string =>
 	readFileSync(path.join(daemon.backing, name), 'utf8');
 
@@ -48,11 +53,14 @@ const staysOld = async (t: ExecutionContext, daemon: LocalDaemon, what: string):
 	t.is(await read(daemon, 'a.json'), OLD, what);
 };
 
-/** Ways by which a content gets into a file; each begins with `fd` to be made and ends with what tells. */
+/** The ways to change a file's content. Each script ends with the call that must fail. */
 const IN_PLACE: readonly (readonly [string, string])[] = [
-	['cut and written', 'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, TEXT); os.close(fd)'],
-	['appended', 'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_APPEND); put(fd, TEXT); os.close(fd)'],
-	['written into', 'fd = os.open(M + "/a.json", os.O_RDWR); os.lseek(fd, 1, 0); put(fd, TEXT); os.close(fd)'],
+	[
+		'truncate and write',
+		'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, TEXT); os.close(fd)',
+	],
+	['append', 'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_APPEND); put(fd, TEXT); os.close(fd)'],
+	['overwrite', 'fd = os.open(M + "/a.json", os.O_RDWR); os.lseek(fd, 1, 0); put(fd, TEXT); os.close(fd)'],
 	['ftruncate', 'fd = os.open(M + "/a.json", os.O_RDWR); os.ftruncate(fd, 3); os.close(fd)'],
 	['truncate', 'os.truncate(M + "/a.json", 3)'],
 	['fsync', 'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, TEXT); os.fsync(fd)'],
@@ -86,7 +94,7 @@ const IN_PLACE: readonly (readonly [string, string])[] = [
 
 nativeTest(
 	NEEDS,
-	'a refused content is EINVAL, and the old one stays, by whichever way it comes',
+	'rejected content fails with EINVAL and leaves the old content, whichever system call writes it',
 	async t => {
 		await using daemon = new LocalDaemon();
 		await validating(daemon);
@@ -119,27 +127,27 @@ nativeTest(
 	},
 );
 
-/** The same with a content that is right, as far as a valid one can come of it. */
+/** The same methods with valid content, where they can produce it. */
 const ACCEPTED: readonly (readonly [string, string, string, string])[] = [
 	[
-		'cut and written',
+		'truncate and write',
 		'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, "[2]"); os.close(fd)',
 		'a.json',
 		'[2]',
 	],
 	[
-		'appended',
+		'append',
 		'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_APPEND); put(fd, " \\n"); os.close(fd)',
 		'a.json',
 		'[2] \n',
 	],
 	[
-		'written into',
+		'overwrite',
 		'fd = os.open(M + "/a.json", os.O_RDWR); os.lseek(fd, 1, 0); put(fd, "7"); os.close(fd)',
 		'a.json',
 		'[7] \n',
 	],
-	['cut', 'os.truncate(M + "/a.json", 3)', 'a.json', '[7]'],
+	['truncate', 'os.truncate(M + "/a.json", 3)', 'a.json', '[7]'],
 	[
 		'fsync',
 		'fd = os.open(M + "/a.json", os.O_WRONLY | os.O_TRUNC); put(fd, "[3]"); os.fsync(fd); print(open(M + "/a.json").read())',
@@ -162,7 +170,7 @@ const ACCEPTED: readonly (readonly [string, string, string, string])[] = [
 	],
 ];
 
-nativeTest(NEEDS, 'an accepted content is the file when close returns, also below', async t => {
+nativeTest(NEEDS, 'accepted content is in the backing when close returns', async t => {
 	await using daemon = new LocalDaemon();
 	await validating(daemon);
 	for (const [what, code, name, text] of ACCEPTED) {
@@ -173,7 +181,7 @@ nativeTest(NEEDS, 'an accepted content is the file when close returns, also belo
 	t.is(await read(daemon, '.hekafs/rejected'), '');
 });
 
-nativeTest(NEEDS, 'until it is accepted nobody but the writer sees it, neither here nor below', async t => {
+nativeTest(NEEDS, 'staged content is visible only to its writer until it is accepted', async t => {
 	await using daemon = new LocalDaemon();
 	await validating(daemon);
 	const seen = await python(
@@ -189,32 +197,36 @@ nativeTest(NEEDS, 'until it is accepted nobody but the writer sees it, neither h
 	t.is(seen, `${OLD} 10 ${OLD}\n${after} ${after.length} ${after}\nok`);
 });
 
-nativeTest(NEEDS, 'appends by two handles are both kept; times and modes set before close stay', async t => {
-	await using daemon = new LocalDaemon();
-	const folder = new PluginFolder(daemon);
-	folder.validator('lines.mjs', ['list'], 'if (!/^([a-z]+\\n)*$/.test(file.text)) return "not a list"');
-	await daemon.start(folder.flags);
-	t.is(
-		await python(
-			daemon,
-			'open(M + "/list", "x").write("a\\n")\n' +
-				'x = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\ny = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\n' +
-				'put(x, "b\\n"); put(y, "c\\n"); os.close(y); os.close(x)\n' +
-				'assert open(M + "/list").read() == "a\\nc\\nb\\n", open(M + "/list").read()\n' +
-				'z = os.open(M + "/list", os.O_WRONLY | os.O_APPEND); put(z, "d\\n"); os.utime(z, ns=(1, 123456789)); os.fchmod(z, 0o640); os.close(z)\n' +
-				's = os.stat(M + "/list"); assert s.st_mtime_ns == 123456789 and s.st_mode & 0o777 == 0o640, s',
-		),
-		'ok',
-	);
-	const copied = await daemon.shell(
-		'touch -d @1000 "$1"/src && echo x > "$1"/src && touch -d @1000 "$1"/src && cp -p "$1"/src "$1"/list && stat -c %Y "$1"/list',
-	);
-	t.is(copied.stdout, '1000\n', copied.stderr);
-});
+nativeTest(
+	NEEDS,
+	'appends through two handles both survive, as do times and modes set before close',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const folder = new PluginFolder(daemon);
+		folder.validator('lines.mjs', ['list'], 'if (!/^([a-z]+\\n)*$/.test(file.text)) return "not a list"');
+		await daemon.start(folder.flags);
+		t.is(
+			await python(
+				daemon,
+				'open(M + "/list", "x").write("a\\n")\n' +
+					'x = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\ny = os.open(M + "/list", os.O_WRONLY | os.O_APPEND)\n' +
+					'put(x, "b\\n"); put(y, "c\\n"); os.close(y); os.close(x)\n' +
+					'assert open(M + "/list").read() == "a\\nc\\nb\\n", open(M + "/list").read()\n' +
+					'z = os.open(M + "/list", os.O_WRONLY | os.O_APPEND); put(z, "d\\n"); os.utime(z, ns=(1, 123456789)); os.fchmod(z, 0o640); os.close(z)\n' +
+					's = os.stat(M + "/list"); assert s.st_mtime_ns == 123456789 and s.st_mode & 0o777 == 0o640, s',
+			),
+			'ok',
+		);
+		const copied = await daemon.shell(
+			'touch -d @1000 "$1"/src && echo x > "$1"/src && touch -d @1000 "$1"/src && cp -p "$1"/src "$1"/list && stat -c %Y "$1"/list',
+		);
+		t.is(copied.stdout, '1000\n', copied.stderr);
+	},
+);
 
 nativeTest(
 	NEEDS,
-	'several commands write one file: each is told of what is there when it closes; what it is in the end counts',
+	'when several commands write one file, each close validates the content so far and the final content counts',
 	async t => {
 		await using daemon = new LocalDaemon();
 		await validating(daemon);
@@ -230,11 +242,11 @@ nativeTest(
 			t.is(await read(daemon, 'b.json'), '[\n]\n');
 			t.is(await read(daemon, 'c.json'), '[\n]\n');
 			t.regex(readFileSync(errors, 'utf8'), /write error: Invalid argument/);
-			// What was made right in the end is no refusal.
+			// A rejection is withdrawn if the file is valid in the end.
 			await waitFor(async () => (await read(daemon, '.hekafs/rejected')) === before, {
-				what: 'nothing stays refused',
+				what: 'no rejection remains',
 			});
-			// A shell does not ask what close said; a command does. Either way the old content stays.
+			// A shell builtin ignores the result of close, but a command reports it. Either way the old content stays.
 			t.is(
 				(await daemon.exec([shell, '-c', 'echo broken > "$1"/a.json', shell, daemon.mountpoint])).exitCode,
 				0,
@@ -250,34 +262,30 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'what is written through a shared map is refused by msync, or dropped when the map ends',
-	async t => {
-		await using daemon = new LocalDaemon();
-		await validating(daemon);
-		const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
-		t.is(await python(daemon, `${map}m.flush()`), 'EINVAL');
-		t.is(await python(daemon, `${map}os.close(fd)`), 'EINVAL');
-		t.is(
-			await python(
-				daemon,
-				'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); os.close(fd); m[0:1] = b"!"; m.close()',
-			),
-			'ok',
-		);
-		await waitFor(async () => (await read(daemon, 'a.json')) === OLD, {
-			what: 'the old content',
-		});
-		await staysOld(t, daemon, 'maps');
-		const good =
-			'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[2:5] = b"NEW"; m.flush(); os.close(fd)';
-		t.is(await python(daemon, good), 'ok');
-		t.is(below(daemon, 'a.json'), '{"NEW":1}\n');
-	},
-);
+nativeTest(NEEDS, 'invalid content in a shared mapping fails msync, or is discarded on unmap', async t => {
+	await using daemon = new LocalDaemon();
+	await validating(daemon);
+	const map = 'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[0:1] = b"!"\n';
+	t.is(await python(daemon, `${map}m.flush()`), 'EINVAL');
+	t.is(await python(daemon, `${map}os.close(fd)`), 'EINVAL');
+	t.is(
+		await python(
+			daemon,
+			'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); os.close(fd); m[0:1] = b"!"; m.close()',
+		),
+		'ok',
+	);
+	await waitFor(async () => (await read(daemon, 'a.json')) === OLD, {
+		what: 'the old content',
+	});
+	await staysOld(t, daemon, 'maps');
+	const good =
+		'fd = os.open(M + "/a.json", os.O_RDWR); m = mmap.mmap(fd, 10); m[2:5] = b"NEW"; m.flush(); os.close(fd)';
+	t.is(await python(daemon, good), 'ok');
+	t.is(below(daemon, 'a.json'), '{"NEW":1}\n');
+});
 
-nativeTest(NEEDS, 'a file that is written while it gets its name is looked at from then on', async t => {
+nativeTest(NEEDS, 'an open file is validated once it is renamed to a matching name', async t => {
 	await using daemon = new LocalDaemon();
 	await validating(daemon);
 	t.is(
@@ -290,7 +298,7 @@ nativeTest(NEEDS, 'a file that is written while it gets its name is looked at fr
 	t.is(below(daemon, 'a.json'), '[1]');
 });
 
-nativeTest(NEEDS, 'who locks the file finds what was written under the lock before', async t => {
+nativeTest(NEEDS, 'unlocking commits the content written under the lock', async t => {
 	await using daemon = new LocalDaemon();
 	await validating(daemon);
 	t.is(
@@ -303,19 +311,15 @@ nativeTest(NEEDS, 'who locks the file finds what was written under the lock befo
 	);
 });
 
-nativeTest(
-	NEEDS,
-	'a validator that is taken away refuses nothing any more; a new one is asked at once',
-	async t => {
-		await using daemon = new LocalDaemon();
-		const folder = new PluginFolder(daemon);
-		const running = await daemon.start(folder.flags);
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
-		folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
-		await untilSaid(running, 'json.mjs looks at **/*.json');
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 1);
-		folder.remove('json.mjs');
-		await untilSaid(running, 'json.mjs is out of use');
-		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
-	},
-);
+nativeTest(NEEDS, 'adding or removing a validator takes effect without a restart', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	const running = await daemon.start(folder.flags);
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
+	folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
+	await untilSaid(running, 'json.mjs looks at **/*.json');
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 1);
+	folder.remove('json.mjs');
+	await untilSaid(running, 'json.mjs is out of use');
+	t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
+});

@@ -1,4 +1,7 @@
-/** How sessions end: unmounted with files open or operations hung, from outside, aborted, failed, by the process's exit. */
+/**
+ * How FUSE sessions end: unmount with open files or hung operations, external unmount, abort, startup failure and
+ * process exit.
+ */
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
@@ -17,12 +20,12 @@ const openDevices = (): number =>
 		try {
 			return fs.readlinkSync(`/proc/self/fd/${fd}`) === '/dev/fuse';
 		} catch {
-			// The descriptor that lists the directory is gone already.
+			// The descriptor used for the listing is already closed.
 			return false;
 		}
 	}).length;
 
-/** Mounts and unmounts; HEKAFS_MOUNT_ROUNDS sets another number. */
+/** Number of mount and unmount cycles. HEKAFS_MOUNT_ROUNDS overrides it. */
 const ROUNDS = Number(process.env['HEKAFS_MOUNT_ROUNDS'] ?? 40);
 
 test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and no thread`, async t => {
@@ -40,14 +43,14 @@ test.serial(`unmounts with a file open; ${ROUNDS} rounds leak no descriptor and 
 	await round(0);
 	const before = {descriptors: descriptors(), threads: threads()};
 	for (let i = 0; i < ROUNDS; i++) await round(i);
-	await eventually('descriptors are back', () => descriptors() <= before.descriptors);
-	await eventually('threads are back', () => threads() <= before.threads);
+	await eventually('descriptors are released', () => descriptors() <= before.descriptors);
+	await eventually('threads have exited', () => threads() <= before.threads);
 });
 
 test.serial('unmounts with operations hung', async t => {
 	await withMount(t, {deadlineMs: 60_000}, async ({mountpoint, session, cells}) => {
 		const hung = Array.from({length: 6}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
-		await eventually('they hang', () => cells[CELL.hung]! >= 3);
+		await eventually('the operations hang', () => cells[CELL.hung]! >= 3);
 		const began = performance.now();
 		await session.unmount();
 		t.true(performance.now() - began < 30_000);
@@ -56,23 +59,23 @@ test.serial('unmounts with operations hung', async t => {
 	});
 });
 
-test.serial('a thread that hangs in a system call holds nothing up but itself', async t => {
+test.serial('a thread that hangs in a system call does not block the unmount', async t => {
 	const fifo = path.join(os.tmpdir(), `hekafs-fuse-fifo-${process.pid}`);
 	t.is((await run('mkfifo', [fifo])).code, 0);
 	await withMount(t, {workerData: createMemoryState(fifo)}, async ({mountpoint, session}) => {
 		const stuck = start('stat', [`${mountpoint}/stuck`]);
-		await eventually('it is under way', () => session.stats().inFlight === 1);
+		await eventually('the request is in flight', () => session.stats().inFlight === 1);
 		const began = performance.now();
 		await session.unmount();
 		t.true(performance.now() - began < 30_000);
 		t.is(session.stats().stuckWorkers, 1);
-		t.is(openDevices(), 1, 'kept: the thread could answer into another file');
+		t.is(openDevices(), 1, 'the descriptor stays open, or the thread could reply into another file');
 		t.is((await stuck.result).code, 1);
-		// The other end of the FIFO lets the thread go.
+		// Opening the other end of the FIFO unblocks the thread.
 		fs.closeSync(fs.openSync(fifo, 'w'));
 		await eventually('the thread ends', () => session.stats().stuckWorkers === 0);
 	});
-	// The FIFO's own descriptor is lost with the thread that was ended before it could close it.
+	// The FIFO's descriptor leaks, because the thread was terminated before it could close it.
 	t.is(openDevices(), 0);
 	fs.unlinkSync(fifo);
 });
@@ -89,7 +92,7 @@ for (const [program, ...flags] of [
 		});
 	});
 
-test.serial('an abort through fusectl ends the session as aborted, and the dead mount goes', async t => {
+test.serial('an abort through fusectl ends the session as aborted and removes the dead mount', async t => {
 	await withMount(t, {}, async ({mountpoint, session}) => {
 		fs.writeFileSync(`/sys/fs/fuse/connections/${session.connection}/abort`, '1');
 		t.is(await session.closed, 'aborted');
@@ -97,7 +100,7 @@ test.serial('an abort through fusectl ends the session as aborted, and the dead 
 	});
 });
 
-test.serial('a worker module that fails: mounting fails and leaves nothing behind', async t => {
+test.serial('a failing worker module fails the mount and leaks nothing', async t => {
 	const mountpoint = fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-fuse-'));
 	const before = descriptors();
 	const error = await t.throwsAsync(
@@ -111,7 +114,7 @@ test.serial('a worker module that fails: mounting fails and leaves nothing behin
 	);
 	t.is(errorCodeOf(error), 'HEKAFS_MOUNT_FAILED');
 	t.false(isMounted(mountpoint));
-	await eventually('descriptors are back', () => descriptors() <= before);
+	await eventually('descriptors are released', () => descriptors() <= before);
 	fs.rmdirSync(mountpoint);
 });
 

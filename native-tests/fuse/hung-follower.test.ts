@@ -1,4 +1,4 @@
-/** The follower hangs in a mount: the next generation is followed all the same. */
+/** The mirror's follower switches to the next generation even while a call hangs in the previous mount. */
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
@@ -11,7 +11,7 @@ import {CELL} from '../support/memory-state.ts';
 
 const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 
-test.serial('a call that hangs in a mount keeps nobody from following the next one', async t => {
+test.serial('a call that hangs in one mount does not keep the follower from the next', async t => {
 	await withMount(t, {deadlineMs: 60_000}, async ({mountpoint, cells}) => {
 		const scratch = fs.mkdtempSync(path.join(os.tmpdir(), 'hekafs-follower-'));
 		const next = path.join(scratch, 'next');
@@ -29,7 +29,7 @@ test.serial('a call that hangs in a mount keeps nobody from following the next o
 			follower.follow({path: mountpoint}, FILESYSTEM);
 			await eventually('a call hangs', () => cells[CELL.hung] === 1);
 			follower.follow({path: next}, FILESYSTEM);
-			await eventually('the next one is copied', () => follower.copyOf(FILESYSTEM)?.bytes === 1);
+			await eventually('the next generation is mirrored', () => follower.copyOf(FILESYSTEM)?.bytes === 1);
 			t.is(cells[CELL.hung], 1, 'the call still hangs');
 		} finally {
 			await follower.stop();

@@ -1,4 +1,4 @@
-/** The FUSE layer on real mounts, with a filesystem in memory whose operations can be made to hang. */
+/** Tests the FUSE layer on real mounts, with an in-memory filesystem whose operations can be made to hang. */
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
@@ -20,7 +20,7 @@ test.serial('serves files, and shows its name in the mount table', async t => {
 		const list = await run('ls', [mountpoint]);
 		t.is(list.stdout, 'appearing\ncounter\ndata\nhang\nlocal\nplain\n');
 		t.is((await run('cat', [`${mountpoint}/plain`, `${mountpoint}/local`])).stdout, 'plain\nlocal\n');
-		// Asks by STATX first, which is not offered.
+		// stat tries STATX first, which is not implemented.
 		t.is((await run('stat', [`${mountpoint}/plain`])).code, 0);
 		t.is((await run('cat', [`${mountpoint}/absent`])).code, 1);
 		t.regex((await run('mkdir', [`${mountpoint}/new`])).stderr, /Read-only file system/);
@@ -45,7 +45,7 @@ test.serial('large writes and reads come through unchanged', async t => {
 	});
 });
 
-test.serial('an operation that throws is answered EIO and reported, and the worker lives on', async t => {
+test.serial('an operation that throws returns EIO and is reported, and the worker survives', async t => {
 	await withMount(t, {workers: 2}, async ({mountpoint, session, problems}) => {
 		for (let i = 0; i < 5; i++)
 			t.regex((await run('cat', [`${mountpoint}/throws`])).stderr, /Input\/output error/);
@@ -56,14 +56,14 @@ test.serial('an operation that throws is answered EIO and reported, and the work
 	});
 });
 
-test.serial('one hung operation: others go on, and its late answer is undone', async t => {
+test.serial('a hung operation does not block others, and its late result is undone', async t => {
 	await withMount(t, {workers: 2, deadlineMs: 5000}, async ({mountpoint, session, cells, release}) => {
 		const hung = start('stat', [`${mountpoint}/hang1`]);
-		await eventually('it hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
 		// The second worker is the last free one: this request waits until the pool has grown.
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
-		t.is(session.stats().overdueAnswered, 0, 'nobody has waited for the hung one');
+		t.is(session.stats().overdueAnswered, 0, 'no request waited for the hung one');
 		const result = await hung.result;
 		t.false(result.timedOut);
 		t.regex(result.stderr, /timed out/);
@@ -71,27 +71,27 @@ test.serial('one hung operation: others go on, and its late answer is undone', a
 		t.is(session.stats().overdueAnswered, 1);
 		t.is(cells[CELL.undone], 0);
 		release();
-		await eventually('the late answer is undone', () => cells[CELL.undone] === 1);
+		await eventually('the late result is undone', () => cells[CELL.undone] === 1);
 	});
 });
 
-test.serial('a kernel that ends mounts which answer late does not end this one', async t => {
+test.serial("replies before the kernel's request timeout would abort the mount", async t => {
 	const requestLimits = {defaultS: 15, maxS: 15};
 	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
 		const late = [start('flock', [`${mountpoint}/plain`, 'true']), start('stat', [`${mountpoint}/hang1`])];
-		// Of a mount that was ended: "Software caused connection abort".
+		// An aborted mount would return "Software caused connection abort".
 		for (const {result} of late) t.regex((await result).stderr, /timed out/);
 		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
 		t.is(session.stats().overdueAnswered, 2);
 	});
 });
 
-test.serial('a mount that the kernel has ended, since we stood still, does not stay', async t => {
+test.serial('removes a mount that the kernel aborted while the main thread was blocked', async t => {
 	const requestLimits = {defaultS: 15, maxS: 15};
 	await withMount(t, {deadlineMs: 600_000, requestLimits}, async ({mountpoint, session}) => {
 		const told = `${mountpoint}.told`;
 		const client = start('sh', ['-c', 'stat "$0/hang1" 2>"$1.new"; mv "$1.new" "$1"', mountpoint, told]);
-		// This thread answers what is overdue.
+		// Blocks the main thread, which would otherwise reply to overdue requests.
 		const never = new Int32Array(new SharedArrayBuffer(4));
 		for (let i = 0; i < 600 && !fs.existsSync(told); i++) Atomics.wait(never, 0, 0, 100);
 		t.regex(fs.readFileSync(told, 'utf8'), /connection abort/);
@@ -102,42 +102,45 @@ test.serial('a mount that the kernel has ended, since we stood still, does not s
 	});
 });
 
-test.serial('64 hung operations: local ones go on, the pool grows, and shrinks again', async t => {
-	await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, cells, release}) => {
-		const hung: RunningChild[] = [];
-		for (let i = 0; i < 64; i++) hung.push(start('stat', [`${mountpoint}/hang${i}`]));
-		for (let i = 0; i < 5; i++) {
-			const local = await run('cat', [`${mountpoint}/local`], 30_000);
-			t.is(local.stdout, 'local\n');
-		}
-		await eventually('all hang', () => cells[CELL.hung] === 64);
-		t.true(session.stats().workers > 64);
-		t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
-		release();
-		t.deepEqual(new Set(await exitCodes(hung)), new Set([0]));
-		await eventually('surplus workers retire', async () => {
-			await run('cat', [`${mountpoint}/plain`]);
-			return session.stats().workers <= 8;
+test.serial(
+	'with 64 hung operations, local requests still work and the pool grows, then shrinks',
+	async t => {
+		await withMount(t, {workers: 4, deadlineMs: 60_000}, async ({mountpoint, session, cells, release}) => {
+			const hung: RunningChild[] = [];
+			for (let i = 0; i < 64; i++) hung.push(start('stat', [`${mountpoint}/hang${i}`]));
+			for (let i = 0; i < 5; i++) {
+				const local = await run('cat', [`${mountpoint}/local`], 30_000);
+				t.is(local.stdout, 'local\n');
+			}
+			await eventually('all hang', () => cells[CELL.hung] === 64);
+			t.true(session.stats().workers > 64);
+			t.is((await run('cat', [`${mountpoint}/plain`])).stdout, 'plain\n');
+			release();
+			t.deepEqual(new Set(await exitCodes(hung)), new Set([0]));
+			await eventually('surplus workers retire', async () => {
+				await run('cat', [`${mountpoint}/plain`]);
+				return session.stats().workers <= 8;
+			});
 		});
-	});
-});
+	},
+);
 
-test.serial('a pool that may not grow still answers everything', async t => {
+test.serial('a pool at its size limit still replies to every request', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 3, deadlineMs: 5000}, async ({mountpoint, session}) => {
 		const hung = Array.from({length: 12}, (_, i) => start('stat', [`${mountpoint}/hang${i}`]));
 		t.is((await run('cat', [`${mountpoint}/local`], 4000)).stdout, 'local\n');
 		t.deepEqual(new Set(await exitCodes(hung)), new Set([1]));
 		t.is((await run('cat', [`${mountpoint}/local`])).stdout, 'local\n');
 		t.is(session.stats().overdueAnswered, 12);
-		// Whether the third is needed depends on how soon the clients come.
+		// Whether a third worker starts depends on the clients' timing.
 		t.true(session.stats().workers <= 3);
 	});
 });
 
-test.serial('a killed client ends although its operation hangs', async t => {
+test.serial('a killed client exits although its operation hangs', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 30_000}, async ({mountpoint, cells}) => {
 		const running = start('stat', [`${mountpoint}/hang1`]);
-		await eventually('it hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
 		const queued = start('stat', [`${mountpoint}/hang2`]);
 		await new Promise(resolve => setTimeout(resolve, 200));
 		const began = performance.now();
@@ -149,14 +152,14 @@ test.serial('a killed client ends although its operation hangs', async t => {
 	});
 });
 
-test.serial('a client that handles a signal gets the answer, however late', async t => {
+test.serial('a client that handles a signal still gets its reply', async t => {
 	await withMount(t, {workers: 2, maxWorkers: 2, deadlineMs: 2500}, async ({mountpoint, cells}) => {
 		const script = `import os, signal, sys
 signal.signal(signal.SIGUSR1, lambda *_: None)
 try: os.stat(sys.argv[1])
 except OSError as error: print(os.strerror(error.errno))`;
 		const client = start('python3', ['-c', script, `${mountpoint}/hang`], 20_000);
-		await eventually('it hangs', () => cells[CELL.hung] === 1);
+		await eventually('the operation hangs', () => cells[CELL.hung] === 1);
 		client.child.kill('SIGUSR1');
 		t.is((await client.result).stdout, 'Connection timed out\n');
 	});
@@ -177,7 +180,7 @@ test.serial('invalidation reaches the kernel', async t => {
 		t.is((await run('cat', [`${mountpoint}/counter`])).stdout, 'xxx');
 		t.is(await size('appearing'), '');
 		cells[CELL.appearing] = 1;
-		t.is(await size('appearing'), '', 'a cached absence');
+		t.is(await size('appearing'), '', 'a negative dentry is cached');
 		t.true(await session.notifier.invalEntry(1, Buffer.from('appearing')));
 		t.is(await size('appearing'), '10\n');
 		t.false(await session.notifier.invalEntry(1, Buffer.from('never-seen')));

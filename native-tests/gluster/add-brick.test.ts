@@ -1,4 +1,6 @@
-/** A brick joins two others: marked, healed by self-heal daemons, in the end identical with them. */
+/**
+ * A third brick is added, marked as a heal target, and healed by the self-heal daemons until it matches the others.
+ */
 import {execFileSync} from 'node:child_process';
 import {openBacking} from '../../src/backing/backing.ts';
 import {HekafsError} from '../../src/errors.ts';
@@ -12,7 +14,7 @@ import {waitFor} from '../support/wait-for.ts';
 const CALL = {timeoutMs: 15_000};
 const FILES = 40;
 
-/** Every name of a brick with its kind, mode, owner and content, without GlusterFS's own directory. */
+/** Lists the type, mode, owner and checksum of every file on a brick, except for `.glusterfs`. */
 const contentOf = (directory: string): string =>
 	execFileSync(
 		'sh',
@@ -64,7 +66,7 @@ nativeTest(
 		await markNewBrick(markOptions(lab));
 		t.deepEqual(marked(), [true, true]);
 		await markNewBrick(markOptions(lab));
-		t.deepEqual(marked(), [true, true], 'again: as before');
+		t.deepEqual(marked(), [true, true], 'marking is idempotent');
 		const mount = await lab.mount(3);
 		const volfile = clientVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID);
 		const counts = async () => countHeals({volfile, tmpDirectory: lab.runDirectory(1)});

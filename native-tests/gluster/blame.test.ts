@@ -1,4 +1,6 @@
-/** What a brick blames others for, read from an index and handles laid out as GlusterFS does it (posix-handle.c, observed). */
+/**
+ * Reads a brick's blame from a handmade index and handles, laid out as in GlusterFS (posix-handle.c, and observed).
+ */
 import {
 	linkSync,
 	mkdirSync,
@@ -53,7 +55,7 @@ class BrickFiles {
 
 nativeTest(
 	['root'],
-	'blamed files, directories and symbolic links are counted, wherever links lead',
+	'counts blamed files, directories and symbolic links without following links',
 	async t => {
 		using brick = new BrickFiles();
 		const count = async (): Promise<number> => countBlame(brick.root, ['cfs-a', 'cfs-b']);
@@ -63,20 +65,20 @@ nativeTest(
 		linkSync(join(brick.root, 'file'), brick.handle(1));
 		mkdirSync(join(brick.root, 'directory'));
 		symlinkSync('../../../directory', brick.handle(2));
-		// A user's link: to a directory that is blamed itself, and a loop.
+		// A user's symbolic links: one to a directory that has blame itself, and a loop.
 		symlinkSync('../../../directory', join(brick.root, 'link'));
 		linkSync(join(brick.root, 'link'), brick.handle(3));
 		symlinkSync('loop', join(brick.root, 'loop'));
 		linkSync(join(brick.root, 'loop'), brick.handle(4));
 		for (const n of [1, 2, 3, 4]) brick.listInIndex(n);
-		// An entry whose file is gone by now.
+		// An index entry whose file no longer exists.
 		brick.listInIndex(5);
 		t.is(await count(), 0);
 
 		brick.blame('file');
 		t.is(await count(), 1);
 		brick.blame('directory');
-		t.is(await count(), 2, 'the directory, and not the link that leads to it');
+		t.is(await count(), 2, 'counts the directory but not the link to it');
 		brick.blame('link');
 		t.is(await count(), 3);
 		brick.blame('file', Buffer.alloc(12));
@@ -84,11 +86,11 @@ nativeTest(
 		t.is(await countBlame(brick.root, ['cfs-a']), 0);
 
 		brick.blame('file', Buffer.alloc(300, 1));
-		await t.throwsAsync(count, {message: /ERANGE/}, 'an attribute that can not be read may be blame');
+		await t.throwsAsync(count, {message: /ERANGE/}, 'an unreadable xattr might be blame');
 	},
 );
 
-nativeTest(['root'], 'a saved index comes back once, with changed names and cut-off writes', async t => {
+nativeTest(['root'], 'restores a saved index once, including entry changes and dirty flags', async t => {
 	using brick = new BrickFiles();
 	const indices = join(brick.root, '.glusterfs/indices');
 	const [file, names] = [brick.handle(1), join(indices, 'entry-changes', gfidOf(2))];
@@ -108,10 +110,10 @@ nativeTest(['root'], 'a saved index comes back once, with changed names and cut-
 		for (const entry of [names, join(indices, 'xattrop', gfidOf(2))]) rmSync(entry, {recursive: true});
 	};
 	heal();
-	// The request may come a second time.
+	// The request may be repeated.
 	await saveIndex(brick.root, 'cfs-b');
 	await restoreIndex(brick.root, 'cfs-a');
-	t.notDeepEqual(dirtyOf(file), BLAME, 'not for a set without that server');
+	t.notDeepEqual(dirtyOf(file), BLAME, 'not restored for a set without that server');
 	await restoreIndex(brick.root, 'cfs-b');
 	t.deepEqual(dirtyOf(file), BLAME);
 	t.deepEqual(readdirSync(names, 'latin1'), ['\xff\n']);

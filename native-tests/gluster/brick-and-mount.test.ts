@@ -1,4 +1,4 @@
-/** One and two real bricks with a real client: start, use, refuse, fence, and leave nothing behind. */
+/** Starts real bricks and private mounts, and tests their use, refusals, fencing and cleanup. */
 import {createServer} from 'node:net';
 import {mkdir, readdir, stat} from 'node:fs/promises';
 import {join} from 'node:path';
@@ -22,7 +22,7 @@ import {waitFor} from '../support/wait-for.ts';
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
 const CALL = {timeoutMs: 15_000};
 
-nativeTest(NEEDS, 'one brick: write and read through a private mount, then nothing is left', async t => {
+nativeTest(NEEDS, 'writes and reads through a private mount of one brick, and cleans up', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	const brick = await lab.start(1);
@@ -58,7 +58,7 @@ nativeTest(NEEDS, 'one brick: write and read through a private mount, then nothi
 	t.deepEqual(await readdir(join(lab.directory, 'run')), ['gen']);
 });
 
-nativeTest(NEEDS, 'a brick of another filesystem, or a directory that is none, is refused', async t => {
+nativeTest(NEEDS, 'refuses a brick of another filesystem and a directory that is not a brick', async t => {
 	await using lab = await GlusterLab.make();
 	await prepareBrick(lab.brick(1).directory, 'aaaaaaaa-2222-4333-8444-555555555555');
 	t.deepEqual(checkBrick(lab.brick(1).directory, FILESYSTEM_ID), {
@@ -78,7 +78,7 @@ nativeTest(NEEDS, 'a brick of another filesystem, or a directory that is none, i
 	t.deepEqual(await lab.leftovers(), []);
 });
 
-nativeTest(NEEDS, 'a new brick is whole, and a directory with something in it is never taken', async t => {
+nativeTest(NEEDS, 'prepares a complete brick and never reuses a non-empty directory', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	const {directory} = lab.brick(1);
@@ -96,7 +96,7 @@ nativeTest(NEEDS, 'a new brick is whole, and a directory with something in it is
 	t.deepEqual((await readdir(lab.directory)).sort(), ['retired']);
 });
 
-nativeTest(NEEDS, 'a brick on another disk is put aside there', async t => {
+nativeTest(NEEDS, 'archives a brick on another disk on that same disk', async t => {
 	await using lab = await GlusterLab.make();
 	const disk = join(lab.directory, 'disk');
 	await mkdir(disk);
@@ -104,7 +104,7 @@ nativeTest(NEEDS, 'a brick on another disk is put aside there', async t => {
 	try {
 		const directory = join(disk, 'brick');
 		const retired = join(lab.directory, 'retired');
-		t.is(await setBrickAside(directory, retired), undefined, 'there is none yet');
+		t.is(await setBrickAside(directory, retired), undefined, 'the brick does not exist yet');
 		await prepareBrick(directory, FILESYSTEM_ID);
 		t.regex((await setBrickAside(directory, retired))!, /\/disk\/retired\/\w+-brick$/);
 		await t.throwsAsync(stat(directory), {code: 'ENOENT'});
@@ -113,7 +113,7 @@ nativeTest(NEEDS, 'a brick on another disk is put aside there', async t => {
 	}
 });
 
-nativeTest(NEEDS, 'a port in use is named', async t => {
+nativeTest(NEEDS, 'reports a port that is in use', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	const {port} = lab.brick(1);
@@ -129,7 +129,7 @@ nativeTest(NEEDS, 'a port in use is named', async t => {
 	t.deepEqual(await lab.leftovers(), []);
 });
 
-nativeTest(NEEDS, 'a brick restarted under another exported name cuts off the old client', async t => {
+nativeTest(NEEDS, 'restarting a brick under another export name fences the old client', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	await lab.start(1);
@@ -143,7 +143,7 @@ nativeTest(NEEDS, 'a brick restarted under another exported name cuts off the ol
 	t.not(before?.pid, after.pid);
 	const error = await t.throwsAsync(write('lost'), {instanceOf: HekafsError});
 	t.is(error.code, 'HEKAFS_MOUNT_LOST');
-	t.true(mount.alive(), 'it stays mounted');
+	t.true(mount.alive(), 'the old client stays mounted');
 	await using next = await lab.mount(1, 'conf-b');
 	await using nextBacking = openBacking({root: next.directory, connection: next.connection});
 	const text = await waitFor(() => nextBacking.call('read', ['f', 10], CALL), {
@@ -153,38 +153,34 @@ nativeTest(NEEDS, 'a brick restarted under another exported name cuts off the ol
 	await t.throwsAsync(write('lost'), {instanceOf: HekafsError});
 });
 
-nativeTest(
-	NEEDS,
-	'a full disk is called by its name, below the brick and below the run directory',
-	async t => {
-		await using lab = await GlusterLab.make();
-		const small = join(lab.directory, 'small');
-		await mkdir(small);
-		// Room for the root and one directory.
-		t.is(mount('tmpfs', small, 'tmpfs', 0, 'size=64k,nr_inodes=2'), 0);
-		try {
-			const brick = join(small, 'brick');
-			await t.throwsAsync(prepareBrick(brick, FILESYSTEM_ID), {code: 'HEKAFS_NO_SPACE'});
-			t.deepEqual(await readdir(small), [], 'nothing half-made is left');
-			await lab.prepare(1);
-			await t.throwsAsync(
-				startBrick({
-					volfile: serverVolfile(lab.brick(1), EXPORTED, FILESYSTEM_ID),
-					directory: lab.brick(1).directory,
-					port: lab.brick(1).port,
-					runDirectory: join(small, 'run'),
-					logFile: lab.log('brick1'),
-				}),
-				{code: 'HEKAFS_NO_SPACE'},
-			);
-		} finally {
-			t.is(umount2(small), 0);
-		}
-		t.deepEqual(await lab.leftovers(), []);
-	},
-);
+nativeTest(NEEDS, 'reports a full disk under the brick and under the run directory', async t => {
+	await using lab = await GlusterLab.make();
+	const small = join(lab.directory, 'small');
+	await mkdir(small);
+	// Room for the root and one directory.
+	t.is(mount('tmpfs', small, 'tmpfs', 0, 'size=64k,nr_inodes=2'), 0);
+	try {
+		const brick = join(small, 'brick');
+		await t.throwsAsync(prepareBrick(brick, FILESYSTEM_ID), {code: 'HEKAFS_NO_SPACE'});
+		t.deepEqual(await readdir(small), [], 'no partial brick remains');
+		await lab.prepare(1);
+		await t.throwsAsync(
+			startBrick({
+				volfile: serverVolfile(lab.brick(1), EXPORTED, FILESYSTEM_ID),
+				directory: lab.brick(1).directory,
+				port: lab.brick(1).port,
+				runDirectory: join(small, 'run'),
+				logFile: lab.log('brick1'),
+			}),
+			{code: 'HEKAFS_NO_SPACE'},
+		);
+	} finally {
+		t.is(umount2(small), 0);
+	}
+	t.deepEqual(await lab.leftovers(), []);
+});
 
-nativeTest(NEEDS, 'a mount fails properly: wrong volfile, occupied directory', async t => {
+nativeTest(NEEDS, 'a mount fails cleanly on an invalid volfile or a non-empty directory', async t => {
 	await using lab = await GlusterLab.make();
 	const bad = await t.throwsAsync(mountGeneration({...lab.mountOptions(1), volfile: 'volume x\n'}), {
 		instanceOf: HekafsError,

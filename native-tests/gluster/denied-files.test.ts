@@ -1,4 +1,7 @@
-/** GlusterFS denies a file that too few servers have. Nothing is made under its name, and nobody is told that it is gone. (docs/adr/0076) */
+/**
+ * GlusterFS returns a spurious ENOENT for a file that too few servers have. HekaFS neither recreates it nor passes
+ * that on (docs/adr/0076).
+ */
 import {once} from 'node:events';
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
@@ -23,7 +26,10 @@ const FILE = 'journal';
 const append = async (backing: Backing, line: string): Promise<number> =>
 	backing.call('append', [FILE, Buffer.from(line), 0o600], CALL);
 
-/** Has another client look at these paths and hang with their locks, until the result is disposed of. Then `mount` denies them. */
+/**
+ * Makes `mount` return spurious ENOENT for these paths until disposal, by having another client hang while it holds
+ * their entry locks.
+ */
 const deny = async (
 	lab: GlusterLab,
 	mount: ClientMount,
@@ -33,7 +39,7 @@ const deny = async (
 		...lab.mountOptions(3),
 		volfile: lockKeeperVolfile(lab.bricks(3), EXPORTED, FILESYSTEM_ID),
 	});
-	// Until the look hangs, with the lock: before the mount is connected it fails.
+	// Retries until the lookup hangs with the lock. It fails until the mount is connected.
 	const looks = paths.map(path =>
 		start('sh', ['-c', `until stat ${keeper.directory}/${path}; do sleep 0.05; done`], 200_000),
 	);
@@ -48,7 +54,7 @@ const deny = async (
 			await waitFor(
 				async () => /No such file/.test((await run('stat', [join(mount.directory, path)])).stderr),
 				{
-					what: `GlusterFS denies ${path}`,
+					what: `GlusterFS returns ENOENT for ${path}`,
 				},
 			);
 	} catch (error) {
@@ -60,7 +66,7 @@ const deny = async (
 
 nativeTest(
 	['root', 'fuse', 'gluster'],
-	'a file that GlusterFS denies while another client looks at it is not made a second time',
+	'a spurious ENOENT does not lead to creating the file a second time',
 	async t => {
 		await using lab = await GlusterLab.make();
 		for (const n of [1, 2, 3]) await lab.prepare(n);
@@ -75,7 +81,7 @@ nativeTest(
 			await using backing = openBacking(access);
 			await waitFor(async () => append(backing, 'first\n'), {what: 'the first line'});
 		}
-		// From here on two servers are up, and one of them has the file.
+		// From here on two servers are up, and only one of them has the file.
 		await lab.stop(1);
 		await lab.start(3);
 
@@ -92,7 +98,7 @@ nativeTest(
 			for (const [name, attempt] of Object.entries(attempts)) {
 				const refused = await t.throwsAsync(attempt(), {instanceOf: HekafsError}, name);
 				t.is(refused.code, 'HEKAFS_MOUNT_LOST', name);
-				t.false(readdirSync(lab.brick(3).directory).includes(FILE), `${name} made a second one`);
+				t.false(readdirSync(lab.brick(3).directory).includes(FILE), `${name} must not create a duplicate`);
 			}
 		}
 
@@ -127,7 +133,7 @@ const makeFiles = async (overlay: OverlayUnderTest, calls: readonly string[]): P
 
 nativeTest(
 	['root', 'fuse', 'gluster'],
-	'users get ENOTCONN for a file that GlusterFS denies, and make no second one; the copy keeps it',
+	'a spurious ENOENT becomes ENOTCONN for clients, and the file is neither duplicated nor dropped from the mirror',
 	async t => {
 		await using lab = await GlusterLab.make();
 		for (const n of [1, 2, 3]) {
@@ -155,7 +161,7 @@ nativeTest(
 			using _user = {[Symbol.dispose]: () => void user.child.kill('SIGKILL')};
 			await Promise.race([once(user.child.stdout!, 'data'), user.result]);
 
-			// Those who make a name find it free, and wait at the gate. Meanwhile another node makes it.
+			// The creating calls find their names free and wait at the gate. Meanwhile another node creates the files.
 			await overlay.tell({do: 'switch'});
 			const {requests} = await overlay.stats();
 			user.child.kill('SIGUSR1');
@@ -164,7 +170,7 @@ nativeTest(
 			});
 			await makeFiles(overlay, MAKERS);
 
-			// From here on two servers are up, and one of them has the files.
+			// From here on two servers are up, and only one of them has the files.
 			await lab.stop(1);
 			await lab.start(3);
 			await using _denial = await deny(

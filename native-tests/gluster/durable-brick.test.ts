@@ -1,18 +1,18 @@
-/** Bricks that an older version has made, and what is left of the records of changes (docs/adr/0069). */
+/** Makes bricks created by an older version synchronous, and prunes old changelog records (docs/adr/0069). */
 import {execFileSync} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {makeSynchronous, RECORDS, removeOldRecords} from '../../src/gluster/brick-directory.ts';
 import {nativeTest} from '../support/requirements.ts';
 
-// Not below TMPDIR, which may be a filesystem without inode flags.
+// Not under TMPDIR, which may be a filesystem without inode flags.
 const makeDirectory = (): string => mkdtempSync('/var/tmp/hekafs-durable-');
 
 /** The flags that lsattr(1) shows. */
 const flagsOf = (path: string): string =>
 	execFileSync('lsattr', ['-d', path], {encoding: 'utf8', timeout: 5000}).split(' ')[0]!;
 
-nativeTest(['root'], 'everything in a brick becomes synchronous, and what is made in it later', async t => {
+nativeTest(['root'], 'makes existing and future files in a brick synchronous', async t => {
 	const brick = makeDirectory();
 	t.teardown(() => rmSync(brick, {recursive: true}));
 	mkdirSync(join(brick, '.glusterfs'));
@@ -26,11 +26,11 @@ nativeTest(['root'], 'everything in a brick becomes synchronous, and what is mad
 	t.notRegex(
 		flagsOf(join(brick, '.glusterfs')),
 		/S/,
-		"GlusterFS' own files are on the disk with each record",
+		"GlusterFS' own files are synced with each changelog record instead",
 	);
 });
 
-nativeTest(['root'], 'records that were put aside are removed, the one in use is not', async t => {
+nativeTest(['root'], 'removes rotated changelog files but not the current one', async t => {
 	const brick = makeDirectory();
 	t.teardown(() => rmSync(brick, {recursive: true}));
 	await removeOldRecords(brick);

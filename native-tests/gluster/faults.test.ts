@@ -1,4 +1,4 @@
-/** Clients that hang, die or lose their servers: calls end in time, and everything can be taken away. */
+/** GlusterFS clients that hang, die or lose their servers: calls time out, and everything can be cleaned up. */
 import {readdirSync, readFileSync} from 'node:fs';
 import {open, readdir, writeFile, stat} from 'node:fs/promises';
 import {join} from 'node:path';
@@ -32,46 +32,16 @@ const freeze = async (pid: number): Promise<void> => {
 	const threads = readdirSync(`/proc/${pid}/task`);
 	await waitFor(() => threads.every(thread => stateOf(Number(thread)) === 'T'), {
 		intervalMs: 5,
-		what: 'all threads to stop',
+		what: 'all threads have stopped',
 	});
 };
 
 const codeOf = async (t: ExecutionContext, promise: Promise<unknown>): Promise<string | undefined> =>
 	(await t.throwsAsync(promise, {instanceOf: HekafsError})).code;
 
-nativeTest(NEEDS, 'a stopped client: calls end in time, answers resume, abort ends what hangs', async t => {
-	await using lab = await GlusterLab.make();
-	await lab.prepare(1);
-	await lab.start(1);
-	const mount = await lab.mount(1);
-	await using backing = openBacking({root: mount.directory, connection: mount.connection});
-	await firstWrite(backing);
-	await freeze(mount.pid);
-	const start = performance.now();
-	t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 300})), 'HEKAFS_TIMEOUT');
-	t.true(backing.silent);
-	t.is(await codeOf(t, backing.call('statfs', [], CALL)), 'HEKAFS_TIMEOUT', 'at once, no pile-up');
-	t.true(performance.now() - start < CALL.timeoutMs);
-	process.kill(mount.pid, 'SIGCONT');
-	await waitFor(() => !backing.silent, {what: 'the late answer'});
-	t.true(await write(backing, 'g'));
-
-	await freeze(mount.pid);
-	const hanging = backing.call('list', [''], {timeoutMs: 60_000});
-	const outcome = t.throwsAsync(hanging, {instanceOf: HekafsError});
-	t.true(mount.abort());
-	t.is((await outcome).code, 'HEKAFS_MOUNT_LOST');
-	await backing[Symbol.asyncDispose]();
-	const unmountStart = performance.now();
-	await mount.unmount({endMs: 200});
-	t.true(performance.now() - unmountStart < 5000);
-	t.true(await lab.stop(1));
-	t.deepEqual(await lab.leftovers(), []);
-});
-
 nativeTest(
 	NEEDS,
-	'a stopped client in the middle of a call can be unmounted without abort before',
+	'calls to a stopped client time out, work again after SIGCONT, and fail on abort',
 	async t => {
 		await using lab = await GlusterLab.make();
 		await lab.prepare(1);
@@ -80,21 +50,55 @@ nativeTest(
 		await using backing = openBacking({root: mount.directory, connection: mount.connection});
 		await firstWrite(backing);
 		await freeze(mount.pid);
-		t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 200})), 'HEKAFS_TIMEOUT');
-		const disposeStart = performance.now();
+		const start = performance.now();
+		t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 300})), 'HEKAFS_TIMEOUT');
+		t.true(backing.silent);
+		t.is(
+			await codeOf(t, backing.call('statfs', [], CALL)),
+			'HEKAFS_TIMEOUT',
+			'fails at once instead of piling up',
+		);
+		t.true(performance.now() - start < CALL.timeoutMs);
+		process.kill(mount.pid, 'SIGCONT');
+		await waitFor(() => !backing.silent, {what: 'the late reply arrives'});
+		t.true(await write(backing, 'g'));
+
+		await freeze(mount.pid);
+		const hanging = backing.call('list', [''], {timeoutMs: 60_000});
+		const outcome = t.throwsAsync(hanging, {instanceOf: HekafsError});
+		t.true(mount.abort());
+		t.is((await outcome).code, 'HEKAFS_MOUNT_LOST');
 		await backing[Symbol.asyncDispose]();
-		t.true(performance.now() - disposeStart < 950, 'a thread that hangs is left behind');
-		t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_NOT_RUNNING');
+		const unmountStart = performance.now();
 		await mount.unmount({endMs: 200});
-		t.false(mount.alive());
+		t.true(performance.now() - unmountStart < 5000);
 		t.true(await lab.stop(1));
 		t.deepEqual(await lab.leftovers(), []);
 	},
 );
 
+nativeTest(NEEDS, 'a client stopped during a call can be unmounted without a prior abort', async t => {
+	await using lab = await GlusterLab.make();
+	await lab.prepare(1);
+	await lab.start(1);
+	const mount = await lab.mount(1);
+	await using backing = openBacking({root: mount.directory, connection: mount.connection});
+	await firstWrite(backing);
+	await freeze(mount.pid);
+	t.is(await codeOf(t, backing.call('list', [''], {timeoutMs: 200})), 'HEKAFS_TIMEOUT');
+	const disposeStart = performance.now();
+	await backing[Symbol.asyncDispose]();
+	t.true(performance.now() - disposeStart < 950, 'a hung thread is abandoned');
+	t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_NOT_RUNNING');
+	await mount.unmount({endMs: 200});
+	t.false(mount.alive());
+	t.true(await lab.stop(1));
+	t.deepEqual(await lab.leftovers(), []);
+});
+
 nativeTest(
 	NEEDS,
-	'a client that is killed: the backing says so and never reads the directory below',
+	'after its client is killed, the backing fails instead of reading the bare mount point',
 	async t => {
 		await using lab = await GlusterLab.make();
 		await lab.prepare(1);
@@ -105,7 +109,7 @@ nativeTest(
 		await firstWrite(backing);
 		process.kill(mount.pid, 'SIGKILL');
 		await waitFor(async () => Promise.resolve(!mount.alive()), {
-			what: 'its end to be noticed',
+			what: 'the client has exited',
 		});
 		t.is(await codeOf(t, backing.call('list', [''], CALL)), 'HEKAFS_MOUNT_LOST');
 		await mount.unmount();
@@ -120,7 +124,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'the directory below the mount takes no files, and another mount there is not ours',
+	'the bare mount point is not writable, and a different mount there is not mistaken for the private mount',
 	async t => {
 		await using lab = await GlusterLab.make();
 		await lab.prepare(1);
@@ -141,51 +145,59 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'lazily unmounted, a mount serves its open files and ends with them', async t => {
-	await using lab = await GlusterLab.make();
-	await lab.prepare(1);
-	await lab.start(1);
-	const mount = await lab.mount(1);
-	{
-		await using backing = openBacking({root: mount.directory, connection: mount.connection});
+nativeTest(
+	NEEDS,
+	'a lazily unmounted mount serves its open files and exits when they are closed',
+	async t => {
+		await using lab = await GlusterLab.make();
+		await lab.prepare(1);
+		await lab.start(1);
+		const mount = await lab.mount(1);
+		{
+			await using backing = openBacking({root: mount.directory, connection: mount.connection});
+			await firstWrite(backing);
+		}
+		// A child holds the file, because this process must not hang on the mount.
+		const child = spawn('tail', ['-f', 'f'], {cwd: mount.directory, stdio: ['ignore', 'pipe', 'ignore']});
+		await new Promise(resolve => child.stdout.once('data', resolve));
+		await mount.unmount({lazy: true});
+		t.false(mount.alive());
+		t.regex(stateOf(mount.pid), /[SR]/);
+		child.kill('SIGKILL');
+		await waitFor(async () => (await lab.leftovers()).length === 1, {what: 'the client has exited'});
+		await mount.unmount();
+		t.true(await lab.stop(1));
+		t.deepEqual(await lab.leftovers(), []);
+	},
+);
+
+nativeTest(
+	NEEDS,
+	'cleaning up a stopped client spares a newer mount with the same connection number',
+	async t => {
+		await using lab = await GlusterLab.make();
+		await lab.prepare(1);
+		await lab.start(1);
+		const hung = await lab.mount(1);
+		await freeze(hung.pid);
+		await hung.unmount({lazy: true});
+		const later: ClientMount[] = [];
+		// The kernel assigns the lowest free number, but another test's mount may take it.
+		do later.push(await lab.mount(1));
+		while (later.at(-1)!.connection !== hung.connection && later.length < 5);
+		const next = later.at(-1)!;
+		t.is(next.connection, hung.connection);
+		await hung.unmount({endMs: 200});
+		await using backing = openBacking({root: next.directory, connection: next.connection});
 		await firstWrite(backing);
-	}
-	// A child holds the file: this process must not hang in the mount.
-	const child = spawn('tail', ['-f', 'f'], {cwd: mount.directory, stdio: ['ignore', 'pipe', 'ignore']});
-	await new Promise(resolve => child.stdout.once('data', resolve));
-	await mount.unmount({lazy: true});
-	t.false(mount.alive());
-	t.regex(stateOf(mount.pid), /[SR]/);
-	child.kill('SIGKILL');
-	await waitFor(async () => (await lab.leftovers()).length === 1, {what: 'its end'});
-	await mount.unmount();
-	t.true(await lab.stop(1));
-	t.deepEqual(await lab.leftovers(), []);
-});
+		await backing[Symbol.asyncDispose]();
+		for (const mount of later) await mount.unmount();
+		t.true(await lab.stop(1));
+		t.deepEqual(await lab.leftovers(), []);
+	},
+);
 
-nativeTest(NEEDS, 'the end of a stopped client spares the mount that has got its number since', async t => {
-	await using lab = await GlusterLab.make();
-	await lab.prepare(1);
-	await lab.start(1);
-	const hung = await lab.mount(1);
-	await freeze(hung.pid);
-	await hung.unmount({lazy: true});
-	const later: ClientMount[] = [];
-	// The kernel gives the lowest number that is free; a mount of another test may take one, too.
-	do later.push(await lab.mount(1));
-	while (later.at(-1)!.connection !== hung.connection && later.length < 5);
-	const next = later.at(-1)!;
-	t.is(next.connection, hung.connection);
-	await hung.unmount({endMs: 200});
-	await using backing = openBacking({root: next.directory, connection: next.connection});
-	await firstWrite(backing);
-	await backing[Symbol.asyncDispose]();
-	for (const mount of later) await mount.unmount();
-	t.true(await lab.stop(1));
-	t.deepEqual(await lab.leftovers(), []);
-});
-
-nativeTest(NEEDS, 'what a killed daemon left is taken away, and what is to be kept stays', async t => {
+nativeTest(NEEDS, 'cleans up the processes and mounts of a killed daemon, except those to keep', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	const brick = await lab.start(1);
@@ -207,7 +219,7 @@ nativeTest(NEEDS, 'what a killed daemon left is taken away, and what is to be ke
 	t.deepEqual(await lab.leftovers(), []);
 });
 
-nativeTest(NEEDS, 'all servers down: it mounts, calls fail at once, and it recovers by itself', async t => {
+nativeTest(NEEDS, 'a mount with all servers down fails calls at once and recovers automatically', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	const mount = await lab.mount(1);
@@ -221,7 +233,7 @@ nativeTest(NEEDS, 'all servers down: it mounts, calls fail at once, and it recov
 	t.deepEqual(await lab.leftovers(), []);
 });
 
-nativeTest(NEEDS, 'a lock is exclusive between mounts and goes with its backing', async t => {
+nativeTest(NEEDS, 'a lock is exclusive across mounts and is released with its backing', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	await lab.start(1);

@@ -1,6 +1,6 @@
 /**
- * Debian's logrotate sends SIGHUP every day to all processes that are called glusterfs. From version 11 on they read their volfile again
- * then: what a process would find there has to be what it runs with, at any moment.
+ * Debian's logrotate sends SIGHUP daily to every glusterfs process. Since version 11 that makes a process reread its
+ * volfile, so the file must always match what the process runs with.
  */
 import {execFileSync} from 'node:child_process';
 import {existsSync} from 'node:fs';
@@ -14,7 +14,7 @@ import {nativeTest} from '../support/requirements.ts';
 
 const NEEDS = ['root', 'fuse', 'gluster'] as const;
 
-nativeTest(NEEDS, 'SIGHUP in its first moment does not end a brick or a mount', async t => {
+nativeTest(NEEDS, 'SIGHUP during startup does not terminate a brick or a mount', async t => {
 	await using lab = await GlusterLab.make();
 	const programs = join(lab.directory, 'programs');
 	await mkdir(programs);
@@ -38,10 +38,10 @@ nativeTest(NEEDS, 'SIGHUP in its first moment does not end a brick or a mount', 
 
 nativeTest(
 	NEEDS,
-	'SIGHUP at each step of a change of the set: who was cut off stays so, the others go on',
+	'SIGHUP at each step of a server set change neither unfences old clients nor disturbs new ones',
 	async t => {
 		await using lab = await GlusterLab.make();
-		/** Sends it to all, and waits until the brick has begun a new log, as it does upon SIGHUP. */
+		/** Sends SIGHUP to all processes and waits until the brick has reopened its log. */
 		const hangUp = async (): Promise<void> => {
 			await rename(lab.log('brick1'), `${lab.log('brick1')}.old`);
 			for (const {pid} of await findProcessesBelow(lab.directory)) process.kill(pid, 'SIGHUP');
@@ -59,7 +59,7 @@ nativeTest(
 		await untilWritten(old);
 		await hangUp();
 		await untilWritten(old);
-		t.is((await lab.start(1)).pid, first.pid, 'it runs with the same volfile');
+		t.is((await lab.start(1)).pid, first.pid, 'the brick still runs with the same volfile');
 
 		const second = await lab.start(1, 'conf-b');
 		t.not(second.pid, first.pid);
@@ -74,7 +74,7 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a log that is copied and truncated goes on from its beginning', async t => {
+nativeTest(NEEDS, 'a log continues at offset 0 after copytruncate', async t => {
 	await using lab = await GlusterLab.make();
 	await lab.prepare(1);
 	await lab.start(1);

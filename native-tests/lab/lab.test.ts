@@ -1,4 +1,4 @@
-/** The lab itself: hosts with their own disks and network, glusterd pools, cuts, power, and that nothing is left behind. */
+/** Tests the lab itself: private disks and networks, glusterd pools, partitions, power cycles and cleanup. */
 import {existsSync, readdirSync, readFileSync, readlinkSync} from 'node:fs';
 import test from 'ava';
 import {type Host} from '../support/lab-host.ts';
@@ -7,12 +7,12 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const pings = async (from: Host, to: Host): Promise<boolean> =>
-	// One TCP connection to a port without a listener: "refused" comes from the other host, silence does not.
+	// Connects to a closed port. "refused" proves that the other host was reached; a timeout means it was not.
 	(
 		await from.exec(['bash', '-c', 'exec 2>&1; (: </dev/tcp/$0/9) || true', to.address], {timeoutMs: 500})
 	).stdout.includes('refused');
 
-/** All namespaces of these kinds that some process of the machine is in. */
+/** Returns every namespace of these kinds that a process on the machine is in. */
 const namespacesInUse = (): Set<string> => {
 	const found = new Set<string>();
 	for (const pid of readdirSync('/proc').filter(name => /^\d+$/.test(name))) {
@@ -20,7 +20,7 @@ const namespacesInUse = (): Set<string> => {
 			try {
 				found.add(readlinkSync(`/proc/${pid}/ns/${kind}`));
 			} catch {
-				// The process ended while we looked.
+				// The process has exited.
 			}
 		}
 	}
@@ -45,7 +45,7 @@ nativeTest(
 
 nativeTest(
 	LAB,
-	'exec reports exit code, output and time-out; nothing of a timed-out command stays',
+	'exec reports exit code, output and timeout, and kills all processes of a timed-out command',
 	async t => {
 		await using lab = await Lab.up(1);
 		const h1 = lab.host(1);
@@ -53,7 +53,7 @@ nativeTest(
 		t.like(failed, {exitCode: 3, stdout: 'given', stderr: 'wrong\n', timedOut: false});
 		const late = await h1.exec(['sh', '-c', 'sleep 4321 & sleep 4321'], {timeoutMs: 300});
 		t.like(late, {exitCode: null, timedOut: true});
-		t.true(late.elapsedMs < 9000, 'its pipes did not have to be taken away');
+		t.true(late.elapsedMs < 9000, 'the pipes closed without the grace period');
 		t.deepEqual(h1.processes('sleep 4321'), []);
 		await t.throwsAsync(h1.run(['false']), {message: /^false: exit code 1/});
 	},
@@ -61,7 +61,7 @@ nativeTest(
 
 nativeTest(
 	LAB,
-	'a spawned process has numbers inside and outside, and can be stopped, continued and killed',
+	'a spawned process has an inner and an outer PID, and can be stopped, continued and killed',
 	async t => {
 		await using lab = await Lab.up(1);
 		const h1 = lab.host(1);
@@ -100,7 +100,7 @@ nativeTest(LAB, 'init reaps the orphans of daemons', async t => {
 	t.pass();
 });
 
-nativeTest(LAB, 'cut silences one pair, partition one host, healNet undoes both', async t => {
+nativeTest(LAB, 'cut isolates a pair, partition isolates a host, and healNet undoes both', async t => {
 	await using lab = await Lab.up(3);
 	const [h1, h2, h3] = [lab.host(1), lab.host(2), lab.host(3)];
 	const reach = async (): Promise<boolean[]> => [
@@ -121,7 +121,7 @@ nativeTest(LAB, 'cut silences one pair, partition one host, healNet undoes both'
 
 nativeTest(
 	LAB,
-	'power-off ends all processes and keeps the disks; power-on brings the host back',
+	'power-off kills all processes and retains the disks, and power-on restores the host',
 	async t => {
 		await using lab = await Lab.up(2);
 		const [h1, h2] = [lab.host(1), lab.host(2)];
@@ -149,7 +149,7 @@ nativeTest(LAB, 'two labs run side by side', async t => {
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'three glusterds see each other; a host that loses its power is seen to go and to come back',
+	'three glusterds form a pool, and a host rejoins it after a power cycle',
 	async t => {
 		await using lab = await Lab.up(3, {glusterd: true});
 		const [h1, , h3] = [lab.host(1), lab.host(2), lab.host(3)];
@@ -170,7 +170,7 @@ nativeTest(
 
 test.serial('disposal leaves no process, namespace, mount or file', async t => {
 	if (process.getuid?.() !== 0) {
-		t.log('not root: no lab can be made, so there is nothing to leave');
+		t.log('skipped: creating a lab needs root');
 		t.pass();
 		return;
 	}
@@ -190,6 +190,6 @@ test.serial('disposal leaves no process, namespace, mount or file', async t => {
 	const ours = [...made].filter(name => after.has(name));
 	t.deepEqual(ours, []);
 	t.false(existsSync(directory));
-	// Of the lab itself: others may mount what they like meanwhile; run-tests looks at the whole machine.
+	// Checks only this lab's mounts, since other tests may be running. run-tests checks the whole machine.
 	t.false(readFileSync('/proc/self/mounts', 'utf8').includes(directory));
 });

@@ -1,4 +1,4 @@
-/** The playbook in examples/ansible, by Ansible, on three hosts that systemd has booted. */
+/** Runs the playbook in examples/ansible against three hosts booted with systemd. */
 import path from 'node:path';
 import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
@@ -11,7 +11,7 @@ const script = (name: string): string => path.join(repositoryPath, 'scripts', na
 
 nativeTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'systemd', 'ansible'],
-	'three new hosts become a cluster; again changes nothing; a server is removed and joins again; keys are rotated; all are upgraded',
+	'the playbook creates a cluster, is idempotent, rejoins a removed server, rotates keys and upgrades',
 	async t => {
 		const built = await runCommand([], [script('package.sh')], {
 			timeoutMs: BUILD_LIMIT_MS,

@@ -1,4 +1,4 @@
-/** Several nodes ask for a change of the server set at the same moment; the one that acts is cut off in the middle of it. */
+/** Concurrent requests to change the server set, and a partition of the coordinating node during a change. */
 import {type ExecutionContext} from 'ava';
 import {brickContent, Cluster, config, joinAll, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -10,7 +10,7 @@ const PAUSE_DIRECTORY = '/run/pause';
 const REFUSED = 6;
 const CHANGE = {timeoutMs: 120_000};
 
-/** Asks on all these hosts at the same moment; each gets what it asked for, one after the other. */
+/** Runs the commands concurrently and asserts that all succeed. */
 const together = async (
 	t: ExecutionContext,
 	requests: ReadonlyArray<readonly [Host, ...string[]]>,
@@ -23,7 +23,7 @@ const together = async (
 	);
 };
 
-/** All nodes use one set, of these servers, whose bricks are identical. */
+/** Asserts that all nodes use the same set, consisting of these servers, and that their bricks are identical. */
 const isOne = async (t: ExecutionContext, cluster: Cluster, servers: readonly Host[]): Promise<void> => {
 	const {hosts} = cluster.lab;
 	for (const host of hosts) await untilSentinel(host, 'healthy', true);
@@ -48,7 +48,7 @@ nativeTest(NEEDS, 'of two nodes that bootstrap at once, one succeeds and the oth
 	await isOne(t, cluster, [h1, h2]);
 });
 
-nativeTest(NEEDS, 'serve and serve, serve and retire, retire and retire at the same moment', async t => {
+nativeTest(NEEDS, 'concurrent serve and retire commands are serialized', async t => {
 	await using cluster = await Cluster.serving(4, 1);
 	const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];
 	await h1.writeFile(`${ROOT}/kept`, 'all the time\n');
@@ -65,7 +65,7 @@ nativeTest(NEEDS, 'serve and serve, serve and retire, retire and retire at the s
 	]);
 	await isOne(t, cluster, [h1, h2, h4]);
 
-	// Of each other: both are alive, so neither may.
+	// A live node cannot be retired by another node.
 	for (const [host, other] of [
 		[h1, h2],
 		[h2, h1],
@@ -74,7 +74,7 @@ nativeTest(NEEDS, 'serve and serve, serve and retire, retire and retire at the s
 		t.is(refused.exitCode, REFUSED);
 		t.regex(refused.stderr, /is alive .*\n.*Run `hfs_config retire` on that node/);
 	}
-	// Each itself.
+	// Each node can retire itself.
 	await together(t, [
 		[h1, 'retire'],
 		[h2, 'retire'],
@@ -82,7 +82,7 @@ nativeTest(NEEDS, 'serve and serve, serve and retire, retire and retire at the s
 	await isOne(t, cluster, [h4]);
 });
 
-/** Stops h3's retirement there, cuts h3 off, lets it go on, and looks at both sides. */
+/** Pauses h3's retirement at a pause point, partitions h3, resumes it, and checks both sides of the partition. */
 const cutOffAt = async (t: ExecutionContext, cluster: Cluster, at: string): Promise<void> => {
 	const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
 	const before = (await statusOf(h1)).set!.epoch;
@@ -90,11 +90,11 @@ const cutOffAt = async (t: ExecutionContext, cluster: Cluster, at: string): Prom
 	await h3.writeFile(`${PAUSE_DIRECTORY}/at`, `${at}\n`);
 	const retired = h3.hfs(['retire'], CHANGE);
 	await waitFor(async () => h3.exists(`${PAUSE_DIRECTORY}/paused`), {
-		what: `the retirement is stopped ${at}`,
+		what: `the retirement is paused at ${at}`,
 	});
 	await h3.partition();
 	await h3.run(['rm', `${PAUSE_DIRECTORY}/paused`]);
-	// The majority goes on in one epoch.
+	// The majority continues in a single epoch.
 	for (const host of [h1, h2]) await untilSentinel(host, 'writable', true);
 	await h1.writeFile(`${ROOT}/from-${at.replaceAll(':', '-')}`, 'the majority\n');
 	const sets = await Promise.all([h1, h2].map(async host => (await statusOf(host)).set!));
@@ -118,7 +118,7 @@ const cutOffAt = async (t: ExecutionContext, cluster: Cluster, at: string): Prom
 
 nativeTest(
 	NEEDS,
-	'the node that acts is cut off in the middle of its change: the majority goes on',
+	'the majority continues when the coordinating node is partitioned during its change',
 	async t => {
 		await using cluster = await Cluster.serving(3, 3, {env: {HEKAFS_PAUSE_DIR: PAUSE_DIRECTORY}});
 		await cluster.host(1).writeFile(`${ROOT}/kept`, 'all the time\n');

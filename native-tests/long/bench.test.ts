@@ -1,11 +1,11 @@
-/** The benchmark runs and checks what it measures; its figures are not looked at here. */
+/** Checks that the benchmark runs and verifies its operations. The measured values are ignored. */
 import {fileURLToPath} from 'node:url';
 import {run} from '../support/child.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../bench/run.js', import.meta.url));
 
-nativeTest(['root', 'fuse', 'gluster'], 'one round of the benchmark over GlusterFS', async t => {
+nativeTest(['root', 'fuse', 'gluster'], 'the benchmark completes one round over GlusterFS', async t => {
 	const operations = ['stat-absent', 'open-read', 'create', 'readdir'];
 	const only = operations.flatMap(name => ['--only', name]);
 	const args = ['--quick', '--milliseconds', '40', '--group', 'gluster', ...only];

@@ -1,23 +1,23 @@
-/** A client that dies in the middle of a change while a server is away, too (docs/adr/0055). */
+/** A GlusterFS client dies during a transaction while a server is down (docs/adr/0055). */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** How long the server stays away after that. */
+/** How long the server stays down after the client's death. */
 const AWAY_MS = 10_000;
-/** Every second one does it. */
+/** About every second attempt catches a transaction. */
 const ATTEMPTS = 15;
 const STOP_FILE = '/run/stop-writing';
 
-/** GlusterFS has noted on a host's brick that an entry of the directory `d` is being changed. */
+/** Whether the host's brick has the dirty flag on the directory `d`. */
 const isBeingChanged = async (host: Host): Promise<boolean> =>
 	/=0x0*[1-9a-f]/.test(
 		await host.shell('getfattr -n trusted.afr.dirty -e hex /var/lib/hekafs/bricks/*/d 2>&1 || true'),
 	);
 
-/** Kills the mount of `writer` when `other` has not done its part of a change yet. @returns whether there was one */
+/** Kills the mount of `writer` while a transaction is incomplete on `other`. Returns whether it caught one. */
 const cutChange = async (writer: Host, other: Host): Promise<boolean> => {
 	const line = `until [ -e ${STOP_FILE} ]; do mkdir ${ROOT}/d/$0 && rmdir ${ROOT}/d/$0; done`;
 	const writers = await Promise.all(
@@ -40,15 +40,15 @@ const cutChange = async (writer: Host, other: Host): Promise<boolean> => {
 
 nativeTest(
 	NEEDS,
-	'a mount killed in the middle of a change does not spoil the heal of a server that is away',
+	'a mount killed during a transaction does not corrupt the heal of a server that is down',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
 		await h3.powerOff();
-		// Until it is known to be down, every change waits for it before it begins.
+		// Until the server is known to be down, every transaction waits for it before starting.
 		await untilSentinel(h1, 'degraded', true);
-		t.true(await cutChange(h1, h2), 'a change is cut in half');
+		t.true(await cutChange(h1, h2), 'a transaction is interrupted');
 		await untilSentinel(h1, 'writable', true);
 		await h1.shell(`cd ${ROOT}/d && rm -rf a b c removed && echo new > .new && mv .new replaced`);
 		await delay(AWAY_MS);
@@ -58,7 +58,7 @@ nativeTest(
 		await cluster.start(h3);
 		for (const host of [h1, h2, h3]) {
 			await untilSentinel(host, 'healthy', true);
-			t.is(await host.shell(`ls ${ROOT}/d`), 'replaced\n', `nothing comes back on ${host.name}`);
+			t.is(await host.shell(`ls ${ROOT}/d`), 'replaced\n', `no file is resurrected on ${host.name}`);
 			t.is(await host.readFile(`${ROOT}/d/replaced`), 'new\n');
 		}
 		await cluster.untilIdentical([h1, h2, h3]);

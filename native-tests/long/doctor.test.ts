@@ -1,4 +1,4 @@
-/** hfs_config doctor against planted faults: it finds each one, alone, and its remedy, pasted into a shell, mends it. */
+/** Plants faults and checks that `hfs_config doctor` reports exactly those, and that its remedy commands fix them. */
 import {type ExecutionContext} from 'ava';
 import {Cluster, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -7,9 +7,9 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'nft'] as const;
-/** What an admin's shell has: both programs by their names. Before everything else, as a program of somebody's own would be. */
+/** Holds wrappers for both programs. It comes first in PATH, like a directory of locally installed programs. */
 const BIN = '/srv/bin';
-// npx puts the programs of npm modules first; one of them is called nft, too.
+// npx prepends node_modules/.bin to PATH, and one module there also has a program called nft.
 const PATH = [
 	BIN,
 	...(process.env['PATH'] ?? '').split(':').filter(path => !path.includes('node_modules')),
@@ -41,7 +41,7 @@ const examine = async (host: Host): Promise<Diagnosis & {readonly exitCode: numb
 	return {...(JSON.parse(stdout) as Diagnosis), exitCode};
 };
 
-/** Whatever follows from the last faults has passed: nothing is found on any node. */
+/** Waits until the previous faults have no effects left and the doctor has no findings on any node. */
 const untilNothingIsFound = async (cluster: Cluster): Promise<void> => {
 	for (const host of cluster.lab.hosts) await untilSentinel(host, 'healthy', true);
 	let last: unknown;
@@ -51,7 +51,7 @@ const untilNothingIsFound = async (cluster: Cluster): Promise<void> => {
 			last = found.flatMap(({findings, unchecked}) => [...findings, ...unchecked]);
 			return found.every(({exitCode}) => exitCode === 0);
 		},
-		{deadlineMs: 120_000, intervalMs: 500, what: 'nothing is found'},
+		{deadlineMs: 120_000, intervalMs: 500, what: 'the doctor has no findings'},
 	).catch((error: unknown) => {
 		throw new Error(JSON.stringify(last, null, 1), {cause: error});
 	});
@@ -60,7 +60,7 @@ const untilNothingIsFound = async (cluster: Cluster): Promise<void> => {
 const installed = async (): Promise<Cluster> => {
 	const cluster = await Cluster.serving(3, 2, {env: {PATH}});
 	for (const host of cluster.lab.hosts) {
-		// What the machine has mounted is seen by its hosts, too: overlays of other tests that have been killed.
+		// Hosts inherit the machine's mounts, which may include dead overlays of other tests.
 		await host.shell(
 			"sed -n 's/^[^ ]* [^ ]* [^ ]* [^ ]* \\([^ ]*\\) .* - fuse\\.hekafs .*/\\1/p' /proc/self/mountinfo | grep -v '^/etc/hekafs$' | while read -r mount; do umount -l \"$mount\"; done",
 		);
@@ -72,7 +72,7 @@ const installed = async (): Promise<Cluster> => {
 	return cluster;
 };
 
-/** Pastes the command of a finding into a shell of the node that it is meant for. */
+/** Runs a finding's remedy command in a shell on the node that it names. */
 const paste = async (cluster: Cluster, host: Host, {remedy}: Finding): Promise<void> => {
 	if (remedy.command === null) throw new Error(`no command: ${remedy.text}`);
 	const target = remedy.on === null ? host : cluster.lab.hosts.find(({name}) => name === remedy.on);
@@ -82,15 +82,15 @@ const paste = async (cluster: Cluster, host: Host, {remedy}: Finding): Promise<v
 		env: {PATH},
 	});
 	if (exitCode !== 0)
-		throw new Error(`${remedy.command}\nended with ${exitCode ?? 'none'}\n${stdout}${stderr}`);
+		throw new Error(`${remedy.command}\nexited with ${exitCode ?? 'none'}\n${stdout}${stderr}`);
 };
 
-/** A code with what it is about, and where its remedy is to be run (null: on the node that found it). */
+/** A finding's code, its subject, and the node of its remedy (null: the node that reported it). */
 type Expected = readonly [code: string, subject: RegExp, on: string | null];
 
 /**
- * Each host finds what was planted, in this order, and nothing else; the remedies for itself, pasted one after the other, make all of
- * it go away.
+ * Asserts that each host reports exactly the expected findings, in order, and that its local remedies resolve all of
+ * them.
  */
 const findAndMend = async (
 	t: ExecutionContext,
@@ -122,7 +122,7 @@ const findAndMend = async (
 	await untilNothingIsFound(cluster);
 };
 
-/** Faults of h1 that have nothing to do with each other. */
+/** Independent faults on h1. */
 const SPOIL_H1 = `
 hfs_config volfile > /srv/vol && mkdir /run/hekafs/gen/99 && glusterfs -p /run/left.pid -f /srv/vol /run/hekafs/gen/99
 until mountpoint -q /run/hekafs/gen/99; do sleep 0.1; done; kill -9 $(cat /run/left.pid)
@@ -132,15 +132,15 @@ mount -t tmpfs -o size=40m none /var/log/hekafs && dd if=/dev/zero of=/var/log/h
 printf '#!/bin/sh\n[ "$1" = --version ] && echo glusterfs 9.2 || exec /usr/sbin/glusterfs "$@"\n' > ${BIN}/glusterfs; chmod +x ${BIN}/glusterfs
 mkdir /run/dev && mount -t tmpfs -o mode=755 none /run/dev && cp -a /dev/null /dev/zero /dev/random /dev/urandom /run/dev && mount --move /run/dev /dev`;
 
-/** h2 reaches everybody, nobody reaches its brick. */
+/** Blocks incoming connections to h2's brick. Outgoing connections still work. */
 const DEAF_BRICK = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
 nft add rule inet filter input iifname eth0 tcp dport 24100 drop`;
 
-/** hekafsd runs there, but whoever connects is told that nobody listens. */
+/** Rejects connections to a running hekafsd with a TCP reset. */
 const REJECTED = `nft add table inet filter && nft add chain inet filter input '{ type filter hook input priority 0; policy accept; }' &&
 nft add rule inet filter input iifname eth0 tcp dport 8080 reject with tcp reset`;
 
-nativeTest(NEEDS, 'fourteen faults, planted in four waves', async t => {
+nativeTest(NEEDS, 'finds and fixes fourteen faults, planted in four waves', async t => {
 	await using cluster = await installed();
 	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
 	const uuid2 = (await statusOf(h2)).node.uuid;
@@ -153,7 +153,7 @@ nativeTest(NEEDS, 'fourteen faults, planted in four waves', async t => {
 	h3.stop(h3.processes('glusterd').find(({argv}) => argv[0]!.endsWith('glusterd'))!.pid);
 	cluster.daemon(h3).signal('SIGKILL');
 	await cluster.daemon(h3).exited;
-	// Its anchor would keep the port open for half a minute.
+	// Its state holder would keep the port open for half a minute.
 	for (const {pid} of h3.processes('hekafsd.js')) h3.signal(pid, 'SIGKILL');
 	await findAndMend(t, cluster, {
 		h1: [
@@ -176,7 +176,7 @@ nativeTest(NEEDS, 'fourteen faults, planted in four waves', async t => {
 	await h1.shell('umount -l /dev; umount -l /var/log/hekafs');
 
 	await h2.shell(DEAF_BRICK, [], {env: {PATH}});
-	// Not sed -i: the name of the file is bound into the host's own /etc.
+	// sed -i would replace the file, which is bind-mounted into the host's /etc.
 	await h1.shell('grep -v " h3$" /etc/hosts > /srv/hosts; cat /srv/hosts > /etc/hosts');
 	await h3.run(['ip', 'route', 'add', 'blackhole', `${h1.address}/32`]);
 	await Promise.all([h1, h3].map(async host => untilSentinel(host, 'healthy', false)));

@@ -1,4 +1,7 @@
-/** A config server whose disk is full, alone or while another one is away (docs/adr/0056, 0057): the others go on, and it catches up as soon as there is room again. */
+/**
+ * A config server's disk fills up, alone or while another server is down. It catches up once there is space
+ * (docs/adr/0056, 0057).
+ */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -7,69 +10,69 @@ import {LAB, nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
-/** Long enough for GlusterFS to try, in vain, to bring the server up to date. */
+/** Long enough for GlusterFS to try and fail to heal the server. */
 const FULL_MS = 12_000;
-
-nativeTest(NEEDS, 'a full disk on one server: writes go on; with room again it heals by itself', async t => {
-	await using cluster = await Cluster.serving(3, 3, {beforeStart: mountOwnDisk});
-	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
-	await fillDisk(h3);
-	await h1.shell(
-		`cd ${ROOT}/d && mkdir made && ln -s made link && echo new > .new && mv .new replaced && rm removed && echo new > made/file`,
-	);
-	await delay(FULL_MS);
-	t.is(await h2.shell(`cd ${ROOT}/d && ls && cat replaced link/file`), 'link\nmade\nreplaced\nnew\nnew\n');
-	const daemon = cluster.daemon(h3);
-	daemon.signal('SIGKILL');
-	await daemon.exited;
-	await cluster.start(h3);
-	await untilSentinel(h3, 'writable', true);
-	await h3.shell(`echo new >${ROOT}/d/made/file`);
-	await makeRoom(h3);
-	await cluster.untilWhole();
-	await waitFor(async () => (await statusOf(h3)).reasons.length === 0, {
-		what: 'nothing is left to be said',
-	});
-	// What a full disk leaves of a file when there is just no room for the name by which GlusterFS finds it.
-	await h3.shell('cd /var/lib/hekafs/bricks/*/ && find .glusterfs -samefile d/made/file -delete');
-	await h1.shell(`echo newer > ${ROOT}/d/made/file`);
-	await untilSentinel(h1, 'healthy', false);
-	await cluster.untilWhole();
-	t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/d/made/file'), 'newer\n');
-});
-
-const countOf = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
 
 nativeTest(
 	NEEDS,
-	'a full disk while another server is away: what is removed afterwards stays removed',
+	"writes continue while one server's disk is full, and it heals once there is space",
 	async t => {
 		await using cluster = await Cluster.serving(3, 3, {beforeStart: mountOwnDisk});
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
-		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
-		await cluster.untilWhole();
-		await h3.partition();
-		await untilSentinel(h1, 'degraded', true);
-		await fillDisk(h2);
-		// No quorum has room, so these fail; some of them in a brick that can't write down that they do.
-		await h1.exec(['sh', '-c', `cd ${ROOT}/d; for i in $(seq 10); do rm $i; done`]);
-		const left = Number(await countOf(h1));
-		await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
-			what: 'h2 says that its disk is full',
-		});
-		await makeRoom(h2);
-		await untilSentinel(h1, 'writable', true);
-		await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
-		await h3.healNet();
-		await cluster.untilWhole();
-		for (const host of [h1, h2, h3]) t.is(await countOf(host), String(left - 20), host.name);
-		// What a full disk can leave of a file: a name without gfid, which the others have removed meanwhile.
+		await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && echo old > replaced && echo old > removed`);
 		await fillDisk(h3);
-		await untilSentinel(h1, 'degraded', true);
-		await h1.shell(`cd ${ROOT}/d && touch half && rm half`);
-		await h3.shell('cd /var/lib/hekafs/bricks/*/d && touch half');
+		await h1.shell(
+			`cd ${ROOT}/d && mkdir made && ln -s made link && echo new > .new && mv .new replaced && rm removed && echo new > made/file`,
+		);
+		await delay(FULL_MS);
+		t.is(await h2.shell(`cd ${ROOT}/d && ls && cat replaced link/file`), 'link\nmade\nreplaced\nnew\nnew\n');
+		const daemon = cluster.daemon(h3);
+		daemon.signal('SIGKILL');
+		await daemon.exited;
+		await cluster.start(h3);
+		await untilSentinel(h3, 'writable', true);
+		await h3.shell(`echo new >${ROOT}/d/made/file`);
 		await makeRoom(h3);
 		await cluster.untilWhole();
+		await waitFor(async () => (await statusOf(h3)).reasons.length === 0, {
+			what: 'h3 reports no problem',
+		});
+		// A full disk can leave a file without its gfid handle.
+		await h3.shell('cd /var/lib/hekafs/bricks/*/ && find .glusterfs -samefile d/made/file -delete');
+		await h1.shell(`echo newer > ${ROOT}/d/made/file`);
+		await untilSentinel(h1, 'healthy', false);
+		await cluster.untilWhole();
+		t.is(await h3.shell('cat /var/lib/hekafs/bricks/*/d/made/file'), 'newer\n');
 	},
 );
+
+const countOf = async (host: Host): Promise<string> => (await host.shell(`ls ${ROOT}/d | wc -l`)).trim();
+
+nativeTest(NEEDS, 'removed files stay removed after a full disk while another server is down', async t => {
+	await using cluster = await Cluster.serving(3, 3, {beforeStart: mountOwnDisk});
+	const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
+	await h1.shell(`mkdir ${ROOT}/d && cd ${ROOT}/d && touch $(seq 40)`);
+	await cluster.untilWhole();
+	await h3.partition();
+	await untilSentinel(h1, 'degraded', true);
+	await fillDisk(h2);
+	// No quorum of bricks has space, so these fail, some on a brick that cannot record the failure.
+	await h1.exec(['sh', '-c', `cd ${ROOT}/d; for i in $(seq 10); do rm $i; done`]);
+	const left = Number(await countOf(h1));
+	await waitFor(async () => (await h2.readFile(`${SENTINELS}/reason`)).includes('is full'), {
+		what: 'h2 reports that its disk is full',
+	});
+	await makeRoom(h2);
+	await untilSentinel(h1, 'writable', true);
+	await h1.shell(`cd ${ROOT}/d && rm $(seq 21 40)`);
+	await h3.healNet();
+	await cluster.untilWhole();
+	for (const host of [h1, h2, h3]) t.is(await countOf(host), String(left - 20), host.name);
+	// A full disk can also leave a name without a gfid, which the other bricks have since removed.
+	await fillDisk(h3);
+	await untilSentinel(h1, 'degraded', true);
+	await h1.shell(`cd ${ROOT}/d && touch half && rm half`);
+	await h3.shell('cd /var/lib/hekafs/bricks/*/d && touch half');
+	await makeRoom(h3);
+	await cluster.untilWhole();
+});

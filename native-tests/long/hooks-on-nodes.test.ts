@@ -1,4 +1,4 @@
-/** Hooks on two nodes over GlusterFS: each change runs them on both, and a node that missed some runs them once. */
+/** Hooks on two GlusterFS nodes: each change runs them on both, and a node that missed changes runs them once. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -7,7 +7,7 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster'] as const;
 
-/** Writes down what it was given, and what it sees. */
+/** Logs the changed paths and the content that it reads. */
 const HOOK = `#!/bin/sh
 # hekafs-paths: haproxy/*.cfg
 { tr '\\0' ' '; cat "$HEKAFS_ROOT"/haproxy/*.cfg | tr '\\n' '+'; echo; } >> /run/hook-runs
@@ -30,10 +30,10 @@ const untilRuns = async (host: Host, count: number): Promise<string[]> => {
 	return runsOf(host);
 };
 
-/** Longer than whatever might run a hook once more. */
+/** Longer than any delay after which a hook could run again. */
 const UNTIL_QUIET_MS = 6000;
 
-nativeTest(NEEDS, 'a change on one node runs the hook on both; one that was away runs it once', async t => {
+nativeTest(NEEDS, 'a change runs the hook on both nodes, and once on a node that was down', async t => {
 	await using cluster = await Cluster.serving(2);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	const both = [h1, h2];
@@ -73,12 +73,12 @@ nativeTest(NEEDS, 'a change on one node runs the hook on both; one that was away
 	await h1.shell(`echo cut > ${ROOT}/haproxy/a.cfg; rm ${ROOT}/haproxy/b.cfg`);
 	await untilRuns(h1, before + 1);
 	await delay(UNTIL_QUIET_MS);
-	t.is((await runsOf(h2)).length, 3, 'what it can not see runs nothing');
+	t.is((await runsOf(h2)).length, 3, 'a partitioned node does not run the hook');
 	await h2.healNet();
 	const runs = await untilRuns(h2, 4);
 	t.is(runs.at(-1), 'haproxy/a.cfg haproxy/b.cfg cut+');
 	await untilSentinel(h2, 'healthy', true);
 	await delay(UNTIL_QUIET_MS);
 	t.log('runs on h1', JSON.stringify(await runsOf(h1)), 'on h2', JSON.stringify(await runsOf(h2)));
-	t.is((await runsOf(h2)).length, 4, 'once, also when the copies were healed');
+	t.is((await runsOf(h2)).length, 4, 'the hook runs once, even after the replicas are healed');
 });

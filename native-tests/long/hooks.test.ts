@@ -1,4 +1,4 @@
-/** Hooks over a local directory: what runs them, how often, what they are given, what becomes of those that fail. */
+/** Hooks over a local directory: triggers, batching, input and environment, and the handling of failures. */
 import {existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -19,7 +19,7 @@ interface HookFacts {
 	readonly lastError: {readonly message: string} | null;
 }
 
-/** A daemon with one hook, which writes each run down: a line with the paths that it was given. */
+/** A daemon with one hook, which logs one line per run with the paths that it received. */
 class Hooked {
 	readonly daemon: LocalDaemon;
 	readonly folder: PluginFolder;
@@ -34,26 +34,30 @@ class Hooked {
 		return path.join(this.daemon.directory, name);
 	}
 
-	/** @param rest commands after the run was written down. @param head further settings */
+	/**
+	 * Installs the hook.
+	 * @param rest Commands to run after logging the run.
+	 * @param head Extra header lines with settings.
+	 */
 	hook(rest = '', head = ''): void {
 		const note = `{ tr '\\0' ' '; echo; } >> ${this.file('runs')}`;
 		const text = `#!/bin/sh\n# hekafs-paths: haproxy/*.cfg haproxy/*.d/*\n${head}\n${note}\n${rest}\n`;
 		this.folder.file('hooks.d/haproxy', text, 0o755);
 	}
 
-	/** Runs that have begun: what each was given. */
+	/** Returns the paths of each run that has started. */
 	runs(): string[] {
 		if (!existsSync(this.file('runs'))) return [];
 		const lines = readFileSync(this.file('runs'), 'utf8').split('\n').slice(0, -1);
 		return lines.map(line => line.trim());
 	}
 
-	/** @returns how many ms it took until there were so many runs */
+	/** Waits for `count` runs and returns the elapsed milliseconds. */
 	async untilRuns(count: number): Promise<number> {
 		const startMs = performance.now();
 		await waitFor(() => this.runs().length >= count, {
 			intervalMs: 10,
-			what: `${count} runs; there are ${JSON.stringify(this.runs())}`,
+			what: `${count} runs; so far ${JSON.stringify(this.runs())}`,
 		});
 		return Math.round(performance.now() - startMs);
 	}
@@ -79,7 +83,7 @@ class Hooked {
 	}
 }
 
-/** Processes whose command line names the hook, or that say that they belong to the test. */
+/** Returns the PIDs of the processes whose command line contains the text. */
 const processesWith = (text: string): string[] =>
 	readdirSync('/proc').filter(pid => {
 		try {
@@ -89,12 +93,12 @@ const processesWith = (text: string): string[] =>
 		}
 	});
 
-/** Longer than anything that might still run the hook: delay, looks, the journal. */
+/** Longer than all delays after which the hook could still run: its own delay, scans and the journal. */
 const UNTIL_QUIET_MS = 4000;
 
 nativeTest(
 	NEEDS,
-	'each kind of change runs it, with the paths; other files do not; its surroundings are clean',
+	'every kind of change to a matching file runs the hook, with the paths and a clean environment',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const hooked = new Hooked(daemon);
@@ -103,7 +107,7 @@ nativeTest(
 		);
 		const running = await daemon.start(hooked.folder.flags);
 		await delay(UNTIL_QUIET_MS);
-		t.deepEqual(hooked.runs(), [], 'no file, no run');
+		t.deepEqual(hooked.runs(), [], 'no run without a matching file');
 		const changes: readonly (readonly [string, string])[] = [
 			['echo one > haproxy/a.cfg', 'haproxy/a.cfg'],
 			['echo two > other && mv other haproxy/a.cfg', 'haproxy/a.cfg'],
@@ -145,32 +149,36 @@ nativeTest(
 	},
 );
 
-nativeTest(NEEDS, 'a hundred changes are few runs, one a second, and the last one sees the last', async t => {
-	await using daemon = new LocalDaemon();
-	const hooked = new Hooked(daemon);
-	const busy = hooked.file('busy');
-	hooked.hook(
-		`mkdir ${busy} || echo twice >> ${hooked.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${hooked.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
-	);
-	await daemon.start(hooked.folder.flags);
-	const before = performance.now();
-	await hooked.shell(
-		'for i in $(seq 1 100); do echo $i > haproxy/a.cfg; echo $i > haproxy/$i.cfg; sleep 0.005; done',
-	);
-	const changedMs = performance.now() - before;
-	t.log(`changed within ${Math.round(changedMs)} ms`);
-	await hooked.untilRuns(1);
-	await delay(UNTIL_QUIET_MS);
-	t.log(`runs: ${hooked.runs().length}`);
-	// One a second while changes go on, on a machine of any speed, and one for the last.
-	t.true(hooked.runs().length <= 2 + Math.ceil(changedMs / 1000));
-	t.is(readFileSync(hooked.file('saw'), 'utf8'), '100\n');
-	const paths = new Set(hooked.runs().flatMap(line => line.split(' ')));
-	t.is(paths.size, 101);
-	t.false(existsSync(hooked.file('twice')));
-});
+nativeTest(
+	NEEDS,
+	'batches a hundred changes into one run per second, and the last run sees the final state',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const hooked = new Hooked(daemon);
+		const busy = hooked.file('busy');
+		hooked.hook(
+			`mkdir ${busy} || echo twice >> ${hooked.file('twice')}\ncat "$HEKAFS_ROOT"/haproxy/a.cfg > ${hooked.file('saw')}\nsleep 0.3\nrmdir ${busy}`,
+		);
+		await daemon.start(hooked.folder.flags);
+		const before = performance.now();
+		await hooked.shell(
+			'for i in $(seq 1 100); do echo $i > haproxy/a.cfg; echo $i > haproxy/$i.cfg; sleep 0.005; done',
+		);
+		const changedMs = performance.now() - before;
+		t.log(`changed within ${Math.round(changedMs)} ms`);
+		await hooked.untilRuns(1);
+		await delay(UNTIL_QUIET_MS);
+		t.log(`runs: ${hooked.runs().length}`);
+		// At most one run per second while the changes last, plus a final one, on a machine of any speed.
+		t.true(hooked.runs().length <= 2 + Math.ceil(changedMs / 1000));
+		t.is(readFileSync(hooked.file('saw'), 'utf8'), '100\n');
+		const paths = new Set(hooked.runs().flatMap(line => line.split(' ')));
+		t.is(paths.size, 101);
+		t.false(existsSync(hooked.file('twice')));
+	},
+);
 
-nativeTest(NEEDS, 'whatever changes while it runs is exactly one more run, after it', async t => {
+nativeTest(NEEDS, 'changes during a run cause exactly one further run, after it ends', async t => {
 	await using daemon = new LocalDaemon();
 	const hooked = new Hooked(daemon);
 	const [busy, go] = [hooked.file('busy'), hooked.file('go')];
@@ -194,7 +202,7 @@ nativeTest(NEEDS, 'whatever changes while it runs is exactly one more run, after
 
 nativeTest(
 	NEEDS,
-	'an endless loop is killed at its limit with what it has started; sentinels and files answer meanwhile',
+	'a looping hook is killed with its children at its time limit, and delays no file operation',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const hooked = new Hooked(daemon);
@@ -203,7 +211,7 @@ nativeTest(
 		const running = await daemon.start(hooked.folder.flags);
 		await hooked.shell('echo 1 > haproxy/a.cfg');
 		await hooked.untilRuns(1);
-		await waitFor(() => processesWith(mark).length > 0, {what: 'it has started something'});
+		await waitFor(() => processesWith(mark).length > 0, {what: 'the hook has started a child'});
 		const timed = await daemon.shell(
 			'cd "$1"; for i in 1 2 3 4 5 6 7 8 9 10; do a=$(date +%s%N); stat .hekafs/writable > /dev/null && echo $i > other && b=$(date +%s%N) && echo $(((b - a) / 1000000)); done',
 		);
@@ -211,34 +219,34 @@ nativeTest(
 		const times = timed.stdout.trim().split('\n').map(Number);
 		t.is(times.length, 10);
 		t.true(Math.max(...times) < 2000);
-		t.true(processesWith(mark).length > 0, 'it still ran');
-		const facts = await hooked.untilFacts('it was killed', ({failed}) => failed === 1);
+		t.true(processesWith(mark).length > 0, 'the hook was still running');
+		const facts = await hooked.untilFacts('the hook was killed', ({failed}) => failed === 1);
 		t.like(facts, {state: 'retrying', last: {exitCode: null}});
 		t.regex(facts.lastError!.message, /^it took longer than 5 s/);
 		t.regex(
 			running.output(),
 			/hook haproxy, paths changed: 1, ran for 5\.\d+ s: failed: it took longer than 5 s/,
 		);
-		// During the next try.
+		// Stops the daemon during the retry.
 		await hooked.untilRuns(2);
 		await daemon.stop();
-		await waitFor(() => processesWith(mark).length === 0, {what: 'nothing is left'});
+		await waitFor(() => processesWith(mark).length === 0, {what: 'no hook process remains'});
 		t.deepEqual(processesWith(hooked.folder.directory), []);
 	},
 );
 
 nativeTest(
 	NEEDS,
-	'one that fails is tried again, then reported and left alone, until it is repaired',
+	'a failing hook is retried, then reported and suspended until the next change or its repair',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const hooked = new Hooked(daemon);
 		hooked.hook('echo the port is taken >&2; exit 3', '# hekafs-delay: 0');
 		const running = await daemon.start(hooked.folder.flags);
 		await hooked.shell('echo 1 > haproxy/a.cfg');
-		await hooked.untilFacts('it is tried again', ({state}) => state === 'retrying');
+		await hooked.untilFacts('the hook is being retried', ({state}) => state === 'retrying');
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
-		const facts = await hooked.untilFacts('it is given up', ({state}) => state === 'failing');
+		const facts = await hooked.untilFacts('the retries are exhausted', ({state}) => state === 'failing');
 		t.like(facts, {succeeded: 0, failed: 4, last: {exitCode: 3}});
 		t.is(facts.lastError!.message, 'it ended with exit code 3 the port is taken');
 		t.deepEqual(
@@ -261,7 +269,7 @@ nativeTest(
 		t.is(hooked.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
 		hooked.hook('exit 0');
 		await hooked.untilFacts(
-			'the repaired one has run',
+			'the repaired hook has run',
 			({state, succeeded}) => state === 'ready' && succeeded === 1,
 		);
 		t.is(hooked.runs().at(-1), 'haproxy/a.cfg haproxy/b.cfg');
@@ -271,14 +279,14 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'what was missed while hekafsd was down, or cut off by kill -9, is one run after it',
+	'changes missed during downtime, or a run interrupted by kill -9, cause one run after the restart',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const hooked = new Hooked(daemon);
 		hooked.hook(`until test ! -e ${hooked.file('wait')}; do sleep 0.05; done`);
 		writeFileSync(path.join(daemon.backing, 'haproxy/old.cfg'), '1\n');
 		let running = await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts('a new hook runs for what is there', ({succeeded}) => succeeded === 1);
+		await hooked.untilFacts('a new hook runs for existing files', ({succeeded}) => succeeded === 1);
 		t.deepEqual(hooked.runs(), ['haproxy/old.cfg']);
 		await daemon.stop();
 		running = await daemon.start(hooked.folder.flags);
@@ -288,11 +296,14 @@ nativeTest(
 		writeFileSync(path.join(daemon.backing, 'haproxy/below.cfg'), '1\n');
 		rmSync(path.join(daemon.backing, 'haproxy/old.cfg'));
 		running = await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts('it runs for what was changed below', ({succeeded}) => succeeded === 1);
+		await hooked.untilFacts(
+			'the hook runs for changes made during the downtime',
+			({succeeded}) => succeeded === 1,
+		);
 		t.deepEqual(hooked.runs().slice(1), ['haproxy/below.cfg haproxy/old.cfg']);
-		// Behind the mount's back while it runs: no journal tells.
+		// A direct change to the backing while hekafsd runs is in no journal.
 		writeFileSync(path.join(daemon.backing, 'haproxy/behind.cfg'), '1\n');
-		await hooked.untilFacts('it runs for what no journal tells', ({succeeded}) => succeeded === 2);
+		await hooked.untilFacts('the hook runs for an unjournaled change', ({succeeded}) => succeeded === 2);
 		t.is(hooked.runs().at(-1), 'haproxy/behind.cfg');
 		await hooked.shell('echo killed > haproxy/killed.cfg');
 		running.child.kill('SIGKILL');
@@ -304,11 +315,11 @@ nativeTest(
 		running.child.kill('SIGKILL');
 		await running.ended;
 		await waitFor(() => processesWith('hooks.d/haproxy').length === 0, {
-			what: 'it ends with hekafsd',
+			what: 'the hook exits with hekafsd',
 		});
 		rmSync(hooked.file('wait'));
 		await daemon.start(hooked.folder.flags);
-		await hooked.untilFacts('it runs anew what was cut off', ({succeeded}) => succeeded === 1);
+		await hooked.untilFacts('the interrupted run is repeated', ({succeeded}) => succeeded === 1);
 		await delay(UNTIL_QUIET_MS);
 		t.deepEqual(hooked.runs().slice(3), ['haproxy/killed.cfg', 'haproxy/killed.cfg']);
 	},
@@ -316,7 +327,7 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'a broken hook is named by --check-config and by plugins; taken away it runs no more',
+	'--check-config and plugins report a broken hook, and a removed hook no longer runs',
 	async t => {
 		await using daemon = new LocalDaemon();
 		const hooked = new Hooked(daemon);

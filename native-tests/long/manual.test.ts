@@ -1,4 +1,4 @@
-/** The manual, run as it stands: after the tour its three nodes are operated, lose servers, are rescued, and are filled with old files. */
+/** Runs the guides verbatim on the tour's three nodes: operation, loss of servers, rescue and migration. */
 import {type ExecutionContext} from 'ava';
 import {newAdmins, type Admin} from '../support/admin.ts';
 import {SENTINELS} from '../support/cluster.ts';
@@ -11,8 +11,8 @@ const MIGRATING = 'docs/MIGRATING.md';
 const STOP = 'kill $(cat /run/hekafs/hekafsd.pid); while [ -e /run/hekafs/control.sock ]; do sleep 0.1; done';
 
 /**
- * The example of a hook checks and reloads haproxy, which this machine need not have. Like the real one, it refuses to run without a listener.
- * The text of the hook is run as commands, too: there is nothing to check then.
+ * Stubs haproxy and systemctl for the example hook. Like the real haproxy, the stub rejects a configuration without a
+ * listener. The hook's text is also run as plain commands, in which case there is nothing to check.
  */
 const FAKE_SERVICE = `mount -t tmpfs tmpfs /usr/local/sbin && cd /usr/local/sbin &&
 	printf '#!/bin/sh\\n' >systemctl && printf '#!/bin/sh\\n[ -z "$HEKAFS_ROOT" ] || grep -rq "^ *bind " "$3"\\n' >haproxy &&
@@ -28,7 +28,7 @@ const bash = async (t: ExecutionContext, admin: Admin, line: string): Promise<st
 const until = (t: ExecutionContext, admin: Admin, condition: string): Promise<string> =>
 	bash(t, admin, `timeout 60 sh -c 'until ${condition}; do sleep 0.2; done'`);
 
-/** The parts of OPERATING.md that change nothing, or take it back, on a healthy cluster. */
+/** Runs the sections of OPERATING.md that leave a healthy cluster unchanged. */
 const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 	t.regex(await follow(t, h1, OPERATING, 'Operating'), /Nothing was found/);
 	await bash(t, h1, 'mkdir /srv/backup');
@@ -39,7 +39,7 @@ const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 	t.regex(await follow(t, h1, OPERATING, 'Repair by hand'), /markers/);
 	const history = await bash(t, h1, 'hfs_config history tenants/acme/uid --json | head -n 1');
 	const {version} = JSON.parse(history) as {version: string};
-	// diff ends with 1 when there is a difference, as diff(1) does.
+	// diff exits with 1 if there is a difference, like diff(1).
 	await follow(t, h1, OPERATING, 'A file as it was', {
 		'hfs_config restore tenants/XYZZY  ':
 			'rm /etc/hekafs/tenants/XYZZY/uid && hfs_config restore tenants/XYZZY --yes  ',
@@ -53,7 +53,7 @@ const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 	await bash(t, h1, 'mkdir -p /etc/hekafs.d');
 	await compareBelow(t, h1, 'docs/PLUGINS.md', 'Two validators', {
 		'/usr/share/doc/hekafs/examples': '$EXAMPLES',
-		// The folder is looked at every second.
+		// The plugin directory is polled every second.
 		'hfs_config plugins': `timeout 60 sh -c 'until hfs_config plugins | grep syntax; do sleep 0.2; done'`,
 	});
 	await bash(t, h1, FAKE_SERVICE);
@@ -64,7 +64,7 @@ const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 	await bash(t, h1, 'rm -r /etc/hekafs.d/* /tmp/x');
 	await follow(t, h1, OPERATING, 'Local backend');
 	await bash(t, h1, 'test -e /mnt/config/.hekafs/writable && kill $(cat /run/local/hekafsd.pid)');
-	// As OPERATING.md says under "By symptom".
+	// As described in OPERATING.md under "By symptom".
 	await until(t, h1, 'chattr -i /mnt/config && rmdir /mnt/config');
 };
 
@@ -90,7 +90,7 @@ const loseKeys = async (t: ExecutionContext, h1: Admin, h3: Admin): Promise<void
 	await recoverFrom('mv ~/node.pem ~/keyring.json .');
 };
 
-/** Servers leave, die, come back; in the end h2 serves alone. */
+/** Servers retire, die and return, until h2 is the only one. */
 const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admin): Promise<void> => {
 	await follow(t, h3, OPERATING, 'Removing a server');
 	t.regex(await follow(t, h1, OPERATING, 'Removing a node', {NODE: 'h3'}), /^h3 +- +removed/m);
@@ -101,7 +101,7 @@ const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admi
 	await bash(t, h3, STOP);
 	await until(t, h1, `grep -q server-down ${SENTINELS}/reason`);
 	await follow(t, h1, OPERATING, 'A dead server', {NODE: 'h3'});
-	// Started as it is shown for a log that tells more.
+	// Starts hekafsd with the documented command for verbose logging.
 	t.regex(await follow(t, h3, OPERATING, 'Logs'), /gate/);
 	await until(t, h3, `test -e ${SENTINELS}/healthy`);
 	await bash(t, h1, STOP);
@@ -109,7 +109,7 @@ const changeServers = async (t: ExecutionContext, h1: Admin, h2: Admin, h3: Admi
 	await until(t, h2, `test -e ${SENTINELS}/writable`);
 };
 
-/** All servers are lost but for the disk of one: its files are in a new filesystem, and out of an old directory. */
+/** Rescues the files from the only surviving brick into a new filesystem, then migrates an old directory into it. */
 const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> => {
 	const before = await bash(t, h2, 'cat /etc/hekafs/tenants/acme/uid');
 	for (const admin of [h2, h3]) await bash(t, admin, STOP);
@@ -131,7 +131,7 @@ const rescue = async (t: ExecutionContext, h2: Admin, h3: Admin): Promise<void> 
 
 nativeTest(
 	[...LAB, 'gluster', 'zstd'],
-	'the commands of operating, plugins, rescuing and migrating do what is shown, on the nodes of the tour',
+	'the commands for operation, plugins, rescue and migration work as documented',
 	async t => {
 		await using admins = await newAdmins(3);
 		const [h1, h2, h3] = [admins.on('h1'), admins.on('h2'), admins.on('h3')];

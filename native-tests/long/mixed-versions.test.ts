@@ -1,4 +1,4 @@
-/** Nodes get another version of GlusterFS one after the other, as docs/INSTALL.md says; the server set changes on the way. */
+/** Rolling change of the GlusterFS version as described in docs/INSTALL.md, with server set changes in between. */
 import {Cluster, config, joinAll, ROOT, untilSentinel} from '../support/cluster.ts';
 import {stopHekafsd} from '../support/host-daemons.ts';
 import {type Host} from '../support/lab-host.ts';
@@ -21,7 +21,7 @@ const restartWithOtherGluster = async (cluster: Cluster, host: Host): Promise<vo
 
 nativeTest(
 	[...LAB, 'gluster', 'other-gluster'],
-	'three servers change their version of GlusterFS one by one, and one joins and one leaves meanwhile: writers elsewhere notice nothing',
+	'writers see no errors during a rolling GlusterFS version change with joins and retirements',
 	async t => {
 		await using cluster = await Cluster.serving(4, 3);
 		const [h1, h2, h3, h4] = [1, 2, 3, 4].map(n => cluster.host(n)) as [Host, Host, Host, Host];

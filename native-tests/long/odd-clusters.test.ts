@@ -1,4 +1,4 @@
-/** Further clusters that are not as they should be, or busy from all sides; some minutes. */
+/** Slower tests of unusual clusters: no glusterd, fresh machines, and contention from all nodes. */
 import {Cluster, config, joinAll, ROOT, SENTINELS, statusOf, untilSentinel} from '../support/cluster.ts';
 import {connectedPeers, Lab, probePeers} from '../support/lab.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -8,7 +8,7 @@ const NEEDS = [...LAB, 'gluster'] as const;
 
 nativeTest(
 	NEEDS,
-	'without glusterd the filesystem goes on, and a restarted hekafsd finds its servers by itself',
+	'the filesystem works without glusterd, and a restarted hekafsd still finds its servers',
 	async t => {
 		await using cluster = await Cluster.serving(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
@@ -20,14 +20,14 @@ nativeTest(
 		await cluster.start(h2);
 		await untilSentinel(h2, 'healthy', true);
 		await h2.writeFile(`${ROOT}/without-glusterd`, 'fine\n');
-		// If h2 is the one of the two that breaks ties, h1 was without quorum meanwhile.
+		// If h2 is the tie-breaker, h1 had no quorum in the meantime.
 		await untilSentinel(h1, 'writable', true);
 		t.is(await h1.readFile(`${ROOT}/without-glusterd`), 'fine\n');
 		const refused = await h2.hfs(['init']);
 		t.is(refused.exitCode, 6);
 		for (const host of [h1, h2]) await host.startGlusterd();
 		await waitFor(async () => (await connectedPeers(h1)) === 1, {
-			what: 'the pool is whole again',
+			what: 'the pool is connected again',
 		});
 		await untilSentinel(h1, 'healthy', true);
 	},
@@ -35,12 +35,12 @@ nativeTest(
 
 nativeTest(
 	NEEDS,
-	'the example scripts on three nodes at once: ranges never overlap, every node sees the same',
+	'the example scripts never assign overlapping ranges when run on three nodes at once',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const hosts = cluster.lab.hosts;
 		const examples = new URL('../../../examples/', import.meta.url).pathname;
-		// Each node claims five ranges, every one of them also wanted by the two other nodes.
+		// All three nodes compete for the same five ranges.
 		const claims = await Promise.all(
 			hosts.map(async host =>
 				host.exec([
@@ -66,33 +66,29 @@ nativeTest(
 	},
 );
 
-nativeTest(
-	NEEDS,
-	'fresh machines: hekafsd has started before glusterd has ever run, and takes the UUID that it gets',
-	async t => {
-		await using lab = await Lab.up(2);
-		const [h1, h2] = [lab.host(1), lab.host(2)];
-		// One finds glusterd running that has no UUID yet, one finds none.
-		await h1.startGlusterd();
-		const daemons = await Promise.all([h1, h2].map(async host => host.startHekafsd()));
-		const ownUuid = (await statusOf(h2)).node.uuid;
-		await h2.startGlusterd();
-		await probePeers([h1, h2]);
-		await waitFor(async () => (await statusOf(h2).catch(() => undefined))?.node.uuid !== ownUuid, {
-			what: 'h2 goes by the UUID of its glusterd',
-		});
-		for (const host of [h1, h2])
-			t.regex(
-				await host.readFile('/var/lib/glusterd/glusterd.info'),
-				new RegExp((await statusOf(host)).node.uuid),
-			);
-		await waitFor(async () => (await h1.hfs(['serve'])).exitCode === 0, {
-			what: 'h1 founds a filesystem without being told to',
-		});
-		await config(h1, 'init');
-		await joinAll(h1, [h2]);
-		await config(h2, 'serve');
-		await untilSentinel(h2, 'healthy', true);
-		for (const daemon of daemons) t.true(daemon.running(), 'each is still the process that it was');
-	},
-);
+nativeTest(NEEDS, "a hekafsd started before glusterd's first run switches to glusterd's UUID", async t => {
+	await using lab = await Lab.up(2);
+	const [h1, h2] = [lab.host(1), lab.host(2)];
+	// On h1, glusterd runs but has no UUID yet. On h2, it does not run.
+	await h1.startGlusterd();
+	const daemons = await Promise.all([h1, h2].map(async host => host.startHekafsd()));
+	const ownUuid = (await statusOf(h2)).node.uuid;
+	await h2.startGlusterd();
+	await probePeers([h1, h2]);
+	await waitFor(async () => (await statusOf(h2).catch(() => undefined))?.node.uuid !== ownUuid, {
+		what: 'h2 uses the UUID of its glusterd',
+	});
+	for (const host of [h1, h2])
+		t.regex(
+			await host.readFile('/var/lib/glusterd/glusterd.info'),
+			new RegExp((await statusOf(host)).node.uuid),
+		);
+	await waitFor(async () => (await h1.hfs(['serve'])).exitCode === 0, {
+		what: 'h1 bootstraps a filesystem without --found',
+	});
+	await config(h1, 'init');
+	await joinAll(h1, [h2]);
+	await config(h2, 'serve');
+	await untilSentinel(h2, 'healthy', true);
+	for (const daemon of daemons) t.true(daemon.running(), 'no daemon was restarted');
+});

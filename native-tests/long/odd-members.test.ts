@@ -1,4 +1,7 @@
-/** Nodes that have not joined, were removed, detached or reinstalled, or have wrong addresses: what the doctor says, and that its remedies work. */
+/**
+ * Doctor findings and remedies for nodes that have not joined, were removed, detached or reinstalled, or have wrong
+ * addresses.
+ */
 import {type ExecutionContext} from 'ava';
 import {type Finding} from '../../src/doctor/finding.ts';
 import {type Admin, adminOf} from '../support/admin.ts';
@@ -17,7 +20,7 @@ const untilReason = async (host: Host, pattern: RegExp): Promise<void> => {
 	});
 };
 
-/** Asserts that the doctor has one finding. @param on The node of its remedy. */
+/** Asserts that the doctor has exactly one finding, with its remedy on the node `on`, and returns it. */
 const onlyFinding = async (
 	t: ExecutionContext,
 	host: Host,
@@ -95,13 +98,13 @@ nativeTest(NEEDS, 'a detached node gets no data until it is probed and joins aga
 	t.is(await h2.readFile(`${ROOT}/secret`), 'not for h2\n');
 });
 
-nativeTest(NEEDS, 'a node that was detached while it was off says so, and how it comes back', async t => {
+nativeTest(NEEDS, 'a node detached while it was off reports that, with a working remedy', async t => {
 	await using cluster = await Cluster.serving(2, 1);
 	const [h1, h2] = [cluster.host(1), cluster.host(2)];
 	await stopHekafsd(cluster.daemon(h2));
 	h2.kill(h2.processes('glusterd -p')[0]!.pid);
 	await h1.run(['gluster', '--mode=script', 'peer', 'detach', 'h2', 'force']);
-	// It asks its glusterd every ten seconds; until then it takes h2 for a member.
+	// hekafsd polls glusterd every ten seconds and treats h2 as a member until then.
 	await waitFor(async () => (await statusOf(h1)).members.length === 0, {
 		what: 'h1 knows that h2 is detached',
 	});

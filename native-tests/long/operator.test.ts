@@ -1,4 +1,7 @@
-/** What an operator sees and is asked: the bar of a join, who can't be lost, the typed word before a forced retirement. */
+/**
+ * The operator's view: the progress bar of a join, the server that quorum depends on, and the confirmation of a forced
+ * retirement.
+ */
 import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {hfsConfigPath} from '../support/programs.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -8,7 +11,7 @@ const NEEDS = [...LAB, 'gluster'] as const;
 
 nativeTest(
 	NEEDS,
-	'a join on a terminal, the server that can not be lost, and its forced retirement',
+	'serve shows progress, status names the tie-breaker, and retiring it needs a typed confirmation',
 	async t => {
 		await using cluster = await Cluster.serving(3, 1);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -17,9 +20,9 @@ nativeTest(
 		const shown = await h2.exec(['sh', '-c', terminal], {env: {TERM: 'xterm'}});
 		t.is(shown.exitCode, 0, shown.stdout);
 		t.regex(shown.stdout, /\[[#-]+\] 1 of \d+ /, 'a bar over the steps');
-		// On a busy machine, the brick may be full before the first count, and the bar then stays empty.
+		// On a busy machine the brick may be healed before the first count, and the bar then stays empty.
 		t.regex(shown.stdout, /\[[#-]+\] \d+ done, \d+ pending, \d+\/s filling the new/);
-		// It returned only when the new server held everything.
+		// serve returns only after the new brick has been filled.
 		await cluster.untilIdentical([h1, h2], 5000);
 
 		// The private key is readable by root only, and appears in no public response.
@@ -43,7 +46,7 @@ nativeTest(
 				const result = await otherHost.hfs(['retire', first.uuid]);
 				return /only cut off/.test(result.stderr) ? result : undefined;
 			},
-			{intervalMs: 500, what: 'the refusal without the operator’s word'},
+			{intervalMs: 500, what: 'retire without --force is refused'},
 		);
 		t.is(unforced.exitCode, 6);
 		const unasked = await otherHost.hfs(['retire', first.address, '--force']);
@@ -60,7 +63,7 @@ nativeTest(
 		await untilSentinel(h3, 'writable', true);
 		await otherHost.writeFile(`${ROOT}/many/101`, 'after\n');
 
-		// It comes back, and finds itself retired.
+		// The server returns and learns that it was retired.
 		await firstHost.powerOn();
 		await firstHost.startGlusterd();
 		await cluster.start(firstHost);
@@ -71,7 +74,7 @@ nativeTest(
 		t.is(await firstHost.readFile(`${ROOT}/many/101`), 'after\n');
 		t.deepEqual(firstHost.processes('--process-name brick'), []);
 		t.regex(await firstHost.run(['ls', '/var/lib/hekafs/retired']), /\S/);
-		// The tidy end of `--no-wait`: it says how to watch.
+		// With `--no-wait`, serve prints how to watch the progress.
 		await waitFor(
 			async () => /watch it with: hfs_config status/.test(await config(firstHost, 'serve', '--no-wait')),
 			{

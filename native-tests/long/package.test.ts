@@ -1,4 +1,4 @@
-/** The Debian package: built, looked at by lintian, installed and lived with in a root directory of its own. */
+/** Builds the Debian package, checks it with lintian, and installs and uses it in a separate root directory. */
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -6,7 +6,7 @@ import {repositoryPath} from '../support/programs.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {runCommand} from '../support/run-command.ts';
 
-/** Half a minute where nothing else runs. */
+/** The build takes half a minute on an idle machine. */
 const BUILD_LIMIT_MS = 300_000;
 const LINTIAN_LIMIT_MS = 240_000;
 const SMOKE_LIMIT_MS = 480_000;
@@ -15,7 +15,7 @@ const script = (name: string): string => path.join(repositoryPath, 'scripts', na
 
 nativeTest(
 	['root', 'fuse', 'gluster', 'namespaces', 'overlayfs', 'network', 'debhelper', 'lintian', 'systemd'],
-	'the package is built, has no errors for lintian, and founds, upgrades, leaves and comes back, with systemd and without',
+	'the package passes lintian and supports bootstrap, upgrade, removal and reinstallation, with and without systemd',
 	async t => {
 		const built = await runCommand([], [script('package.sh')], {
 			timeoutMs: BUILD_LIMIT_MS,
@@ -24,7 +24,7 @@ nativeTest(
 		t.is(built.exitCode, 0, built.stderr);
 		const deb = built.stdout.trim().split('\n').at(-1)!;
 		t.log(`built in ${Math.round(built.elapsedMs / 1000)} s`);
-		// lintian 2.116 leaves a file of its own in the directory for temporary files now and then.
+		// lintian 2.116 occasionally leaves a file in TMPDIR.
 		const temporary = mkdtempSync(path.join(tmpdir(), 'hekafs-lintian-'));
 		t.teardown(() => rmSync(temporary, {recursive: true, force: true}));
 		const checked = await runCommand([], ['lintian', '--fail-on', 'error', deb], {
@@ -39,7 +39,7 @@ nativeTest(
 			});
 			t.is(smoke.exitCode, 0, smoke.stdout + smoke.stderr);
 			t.log(
-				`${smoke.stdout.split('✔').length - 1} things are as they should be${options.join()}, in ${Math.round(smoke.elapsedMs / 1000)} s`,
+				`${smoke.stdout.split('✔').length - 1} checks passed ${options.join()} in ${Math.round(smoke.elapsedMs / 1000)} s`,
 			);
 		}
 	},

@@ -1,4 +1,4 @@
-/** All config servers lose their power at once while files are being saved (docs/adr/0069). */
+/** All config servers lose power at once while files are being saved (docs/adr/0069). */
 import {Cluster, ROOT} from '../support/cluster.ts';
 import {cutPower, mountDisk, switchOn} from '../support/own-disk.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -6,13 +6,13 @@ import {waitFor} from '../support/wait-for.ts';
 
 const NEEDS = [...LAB, 'gluster', 'xfs'] as const;
 
-/** Saves a file of its own again and again, as careful programs do, and writes down outside of the filesystem what was acknowledged. */
+/** Repeatedly saves a file by atomic rename, and records each acknowledged value outside the filesystem. */
 const SAVE = `i=0; while i=$((i + 1)); do
 	echo $i >${ROOT}/.$1 && mv ${ROOT}/.$1 ${ROOT}/$1 && echo $i >/mnt/new && mv /mnt/new /mnt/acknowledged
 done`;
 const ROUNDS = 3;
 
-nativeTest(NEEDS, 'all three servers lose their power while files are saved', async t => {
+nativeTest(NEEDS, 'acknowledged saves survive a power cut of all three servers', async t => {
 	await using cluster = await Cluster.serving(3, 3, {beforeStart: async host => mountDisk(host, 'xfs')});
 	const {hosts} = cluster.lab;
 	for (let round = 1; round <= ROUNDS; round++) {

@@ -1,4 +1,4 @@
-/** A config server whose brick was lost or damaged gets a new one that the others fill. */
+/** A config server whose brick was lost or damaged gets a new one, which is healed from the others. */
 import {adminOf} from '../support/admin.ts';
 import {Cluster, config, ROOT, untilSentinel} from '../support/cluster.ts';
 import {follow} from '../support/follow.ts';
@@ -11,7 +11,7 @@ const BRICKS = '/var/lib/hekafs/bricks';
 
 nativeTest(
 	NEEDS,
-	'a lost brick keeps its node from nothing, and is filled anew; so is a damaged one that still runs',
+	'a node with a lost or damaged brick stays usable, and serve --rebuild replaces the brick',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -25,24 +25,24 @@ nativeTest(
 		t.is(await h3.readFile(`${ROOT}/d/7`), '7\n');
 		await h3.writeFile(`${ROOT}/d/7`, 'seven\n');
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('its brick is lost'), {
-			what: 'h3 says what is wrong',
+			what: 'h3 reports the lost brick',
 		});
 		await follow(t, await adminOf(h3), 'docs/OPERATING.md', 'A lost or damaged brick');
 		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
 		await cluster.untilIdentical([h1, h2, h3]);
 
-		// Installed anew, with the UUID that the lost machine had, as GlusterFS's documents advise.
+		// Reinstalled with the lost machine's UUID, as the GlusterFS documentation advises.
 		await stopHekafsd(cluster.daemon(h3));
 		await h3.shell('rm -rf /var/lib/hekafs/*');
 		await cluster.start(h3);
 		await waitFor(async () => (await h3.readFile(`${ROOT}/.hekafs/reason`)).includes('serve --rebuild'), {
-			what: 'h3 says that its brick is lost',
+			what: 'h3 suggests serve --rebuild',
 		});
 		await config(h3, 'serve', '--rebuild');
 		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
 		await cluster.untilIdentical([h1, h2, h3]);
 
-		// GlusterFS does not notice what happens behind its back: the same length is the same file to it.
+		// GlusterFS does not detect direct changes to a brick that preserve the file's length.
 		await h2.shell(`cd ${BRICKS}/*/d && rm 1 2 3 && printf 'XX\\n' > 44`);
 		await config(h2, 'serve', '--rebuild');
 		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);
@@ -51,20 +51,20 @@ nativeTest(
 		t.is(
 			(await h2.shell('ls /var/lib/hekafs/retired')).trim().split('\n').length,
 			1,
-			'the damaged one is kept',
+			'the damaged brick is archived',
 		);
 
-		// One that stands still: it runs, so nobody starts it.
+		// A frozen brick still has a process, so it must be detected as unresponsive.
 		const [frozen] = h3.processes('glusterfsd');
 		h3.stop(frozen!.pid);
 		await untilSentinel(h3, 'healthy', false);
 		await untilSentinel(h3, 'healthy', true);
 		t.false(
 			h3.processes('glusterfsd').some(({pid}) => pid === frozen!.pid),
-			'another one runs',
+			'the frozen brick was replaced',
 		);
 
-		// All of it, under the feet of a running brick.
+		// Deletes the whole directory of a running brick.
 		await h1.shell(`rm -rf ${BRICKS}/*`);
 		await config(h1, 'serve', '--rebuild');
 		for (const host of [h1, h2, h3]) await untilSentinel(host, 'healthy', true);

@@ -1,4 +1,7 @@
-/** A server joins a filesystem of a thousand small files: when it holds them all, and what its node reads and writes meanwhile. */
+/**
+ * A server joins a filesystem with 1,000 small files. Measures the heal time and checks the node's reads and writes
+ * meanwhile.
+ */
 import {brickContent, Cluster, config, ROOT} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -6,13 +9,13 @@ import {waitFor} from '../support/wait-for.ts';
 
 const FILES = 1000;
 const PER_DIRECTORY = 100;
-/** The bar, on a machine of two cores that has nothing else to do. */
+/** The target on an idle machine with two cores. */
 const LIMIT_MS = 60_000;
 const STOP_FILE = '/run/stop';
 
 const MAKE = `cd "$1" && for d in $(seq ${FILES / PER_DIRECTORY}); do mkdir "$d"; for f in $(seq ${PER_DIRECTORY}); do echo "content $d $f" >"$d/$f"; done; done`;
 
-/** Reads everything and writes a file, again and again; prints a line for each round that was not as it ought to be. */
+/** Reads all files and writes one in a loop. Prints a line for each round with a wrong result. */
 const USE = `cd "$1" || exit 1
 round=0
 while [ ! -e ${STOP_FILE} ]; do
@@ -29,7 +32,7 @@ const use = async (host: Host, directory: string, sum: string): Promise<string> 
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'a server that joins holds 1,000 small files within a minute; its node reads and writes right from the first second',
+	'a joining server has 1,000 small files within a minute, and its node reads and writes correctly throughout',
 	async t => {
 		await using cluster = await Cluster.serving(3, 2);
 		const [h1, h2, h3] = [1, 2, 3].map(n => cluster.host(n)) as [Host, Host, Host];
@@ -50,7 +53,7 @@ nativeTest(
 			]);
 			return stdout === sum;
 		};
-		await waitFor(held, {deadlineMs: 300_000, intervalMs: 500, what: 'the new brick holds everything'});
+		await waitFor(held, {deadlineMs: 300_000, intervalMs: 500, what: 'the new brick has all files'});
 		const elapsedMs = Math.round(performance.now() - startMs);
 		await h3.writeFile(STOP_FILE, '');
 		const said = (await told).trim();

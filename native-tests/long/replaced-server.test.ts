@@ -1,4 +1,4 @@
-/** A config server is lost for good, and a new machine gets its name: docs/OPERATING.md, as it stands. */
+/** Follows docs/OPERATING.md to replace a permanently lost config server with a new machine of the same name. */
 import {type Admin, adminOf} from '../support/admin.ts';
 import {Cluster, ROOT, untilSentinel} from '../support/cluster.ts';
 import {commandsOf} from '../support/documented.ts';
@@ -12,7 +12,7 @@ const SECTION = 'Replacing a lost server';
 
 nativeTest(
 	[...LAB, 'gluster'],
-	'a new machine with the name of a lost server: the doctor sees it, the manual makes it a server',
+	"the doctor detects a new machine with a lost server's name, and the documented steps make it a server",
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];

@@ -1,4 +1,4 @@
-/** Machines that are taken back in time, as when the snapshot of a virtual machine is put back. */
+/** Servers whose state is rolled back, as by restoring a virtual machine snapshot. */
 import {Cluster, config, ROOT, statusOf} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';
@@ -16,7 +16,7 @@ const keep = async (host: Host): Promise<unknown> =>
 const takeBack = async (host: Host): Promise<unknown> =>
 	host.shell(`find ${STATE} -mindepth 1 -delete && cp -a /srv/kept/. ${STATE}`);
 
-/** When the brick of a server last changed, as another one remembers it. */
+/** Returns a server's rollback stamp as another node has recorded it. */
 const clockOf = async (server: Host, asked: Host): Promise<number> => {
 	const {node} = await statusOf(server);
 	const {stdout} = await asked.hfs(['status', '--json']);
@@ -26,7 +26,7 @@ const clockOf = async (server: Host, asked: Host): Promise<number> => {
 
 nativeTest(
 	NEEDS,
-	'a server that was taken back in time is filled anew, and what was removed stays removed; all of them together go on from there',
+	'a rolled-back server is rebuilt without resurrecting files, and a rollback of all servers is accepted',
 	async t => {
 		await using cluster = await Cluster.serving(3);
 		const hosts = [1, 2, 3].map(number => cluster.host(number));
@@ -48,9 +48,9 @@ nativeTest(
 		await takeBack(h3);
 		await cluster.start(h3);
 		await waitFor(() => /rolled back to 20/.test(cluster.outputOf(h3)), {
-			what: 'h3 says so',
+			what: 'h3 logs the rollback',
 		});
-		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'nobody reads what it had');
+		t.is(await h3.shell(`cat ${ROOT}/d/4`), 'new\n', 'the rolled-back content is never read');
 		await waitFor(async () => (await statusOf(h1)).set?.epoch === 5, {
 			intervalMs: 500,
 			what: 'h3 has left and joined again',

@@ -1,6 +1,6 @@
 /**
- * Programs that watch files, on a node that changes nothing itself: what everyday commands on other nodes tell them, beside what the same
- * commands tell on a local filesystem (docs/INTERFACE.md, "Watching files"); and what storms, crashes, cuts and answers do to them.
+ * Compares the inotify events of common commands on other nodes with those on a local filesystem (docs/INTERFACE.md,
+ * "Watching files"). Also tests event storms, crashes, partitions and watchers that write back.
  */
 import {execFileSync} from 'node:child_process';
 import {existsSync} from 'node:fs';
@@ -26,7 +26,7 @@ const watch = async (host: Host, directory: string): Promise<Watching> => {
 	return watching;
 };
 
-/** Commands, each in a directory of its own, which has the files `a` and `b`. */
+/** Each command runs in its own directory, which has the files `a` and `b`. */
 const COMMANDS: Readonly<Record<string, string>> = {
 	write: 'echo new >a; echo more >>b; echo third >c',
 	cp: 'cp a c; cp -p b a',
@@ -39,7 +39,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 	remove: 'mv a e/a; ln -s b l; ln b h; rm -r e b l h',
 };
 
-/** Temporary names differ each time; which of several equal events comes first is no matter. */
+/** Normalizes events: masks temporary names and drops duplicates. */
 const formOf = (events: readonly string[], directory: string): readonly string[] => [
 	...new Set(
 		events
@@ -48,12 +48,12 @@ const formOf = (events: readonly string[], directory: string): readonly string[]
 	),
 ];
 
-/** What may be missing or come besides, as the document says; nothing else may. */
+/** The only events that the documentation allows to be missing or extra. */
 const MAY_DIFFER = /^(MODIFY|ATTRIB|CLOSE_WRITE|DELETE_SELF|MOVE_SELF|IGNORED)\b|TEMPORARY$/;
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify', 'rsync'],
-	'everyday commands tell watchers of other nodes what they tell at home',
+	'common commands raise the same events on other nodes as on a local filesystem',
 	async t => {
 		await using cluster = await Cluster.serving(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -63,7 +63,7 @@ nativeTest(
 		await waitFor(async () => h2.exists(`${D}/remove/b`), {what: 'the files are seen'});
 		const here = await watch(h2, D);
 		const home = await watch(h1, '/srv/d');
-		// What was done just before somebody watched is told, too.
+		// Changes made just before the watch was added are replayed too.
 		await h1.shell(`echo >${D}/ready`);
 		await here.until(['CLOSE_WRITE ready']);
 		for (const [i, [name, command]] of Object.entries(COMMANDS).entries()) {
@@ -71,7 +71,7 @@ nativeTest(
 			await h1.shell(`cd /srv/d/${name}; ${command}; echo >end`, [], SLOW);
 			await writer.shell(`cd ${D}/${name}; ${command}; echo >end`, [], SLOW);
 			const wanted = formOf(await home.until([`CLOSE_WRITE ${name}/end`]), name);
-			// What is in a new directory may be told after what came later elsewhere.
+			// Events inside a new directory may arrive after later events elsewhere.
 			const sure = wanted.filter(event => !MAY_DIFFER.test(event));
 			const come = formOf(await here.until([...sure, `CLOSE_WRITE ${name}/end`]), name);
 			const differing = [
@@ -88,12 +88,12 @@ nativeTest(
 	},
 );
 
-/** Reports each change that Node's fs.watch tells of. */
+/** Prints each event of Node's fs.watch. */
 const FS_WATCH = `require('fs').watch('${D}', (kind, name) => console.log(kind, name))`;
-/** What lsyncd, incron and the path unit make of the file. */
+/** The copies of the file that lsyncd, incron and the path unit make. */
 const COPIES = ['/srv/copy/conf', '/srv/by-incron', '/srv/by-systemd'];
 
-/** Below this control group the user's systemd makes those of its units. */
+/** The cgroup under which the user's systemd creates those of its units. */
 const GROUP = `hekafs-test-${process.pid}`;
 const HIERARCHIES = ['/sys/fs/cgroup', '/sys/fs/cgroup/systemd', '/sys/fs/cgroup/unified'];
 const SYSTEMD = `
@@ -113,7 +113,7 @@ const removeGroups = (): void => {
 
 nativeTest(
 	[...LAB, 'gluster', 'systemd', 'incron', 'lsyncd'],
-	'incron, lsyncd, fs.watch and path units act on what other nodes change',
+	'incron, lsyncd, fs.watch and path units react to remote changes',
 	async t => {
 		t.teardown(removeGroups);
 		await using cluster = await Cluster.serving(2);
@@ -134,7 +134,7 @@ nativeTest(
 				const copies = await Promise.all(COPIES.map(async copy => h2.exists(copy)));
 				return copies.every(Boolean) && /conf/.test(node.output());
 			},
-			{intervalMs: 2000, what: 'all are there and hear'},
+			{intervalMs: 2000, what: 'all watchers have reacted'},
 		);
 		await h1.shell(`echo 3 >${D}/conf`);
 		for (const copy of COPIES) await waitFor(async () => (await h2.readFile(copy)) === '3\n', {what: copy});
@@ -142,7 +142,7 @@ nativeTest(
 	},
 );
 
-/** What programs do that are told of a file: write it in capitals, in place or as another file. */
+/** Reactions of a watcher: rewrite the file in upper case, in place or by replacing it. */
 const ANSWERS = {
 	written: `tr a-z A-Z <${D}/a >/run/a; cat /run/a >${D}/a`,
 	replaced: `sed -i 's/.*/\\U&/' ${D}/a`,
@@ -150,7 +150,7 @@ const ANSWERS = {
 
 nativeTest(
 	[...LAB, 'gluster', 'inotify'],
-	'storms, programs that write back, a crash, a cut: what is different at the end is told',
+	'watchers get events for the final state after storms, write-back loops, a crash and a partition',
 	async t => {
 		await using cluster = await Cluster.serving(3, 2);
 		const [h1, h2, h3] = [cluster.host(1), cluster.host(2), cluster.host(3)];
@@ -159,7 +159,7 @@ nativeTest(
 			what: 'the files are seen',
 		});
 
-		// The same program on two nodes, which watches the file alone.
+		// The same watcher runs on two nodes and watches only the file.
 		const twins = [h2, h3];
 		for (const [how, answer] of Object.entries(ANSWERS)) {
 			const answering = `while inotifywait -q -e close_write,delete_self ${D}/a; do ${answer}; echo >>/run/${how}; done`;
@@ -172,11 +172,11 @@ nativeTest(
 					(await answers()).every((count, i) => count > before[i]!);
 				await waitFor(async () => (await h1.shell(`echo ${text} >${D}/a`)) === '' && isAnswered(), {
 					intervalMs: 2000,
-					what: `they answer (${how})`,
+					what: `both watchers react (${how})`,
 				});
 			};
 			await untilAllAnswer('hello');
-			// Quiet for longer than an answer takes.
+			// Waits for a quiet period longer than one reaction.
 			await waitFor(
 				async () => {
 					const now = await answers();
@@ -184,10 +184,10 @@ nativeTest(
 					before = now;
 					return isQuiet;
 				},
-				{intervalMs: 6000, what: `they have come to an end (${how})`},
+				{intervalMs: 6000, what: `the watchers have stopped reacting (${how})`},
 			);
-			t.log(`answers of both (${how}): ${before.join(', ')}`);
-			// What was kept from them must not have made them deaf.
+			t.log(`reactions of both watchers (${how}): ${before.join(', ')}`);
+			// Suppressing the loop must not have suppressed later events.
 			await untilAllAnswer('again');
 			for (const twin of twins) await twin.exec(['pkill', '-x', 'inotifywait']);
 		}
@@ -206,14 +206,14 @@ nativeTest(
 		await untilSentinel(h1, 'healthy', true);
 		await h1.shell(`echo >${ROOT}/other`);
 		await watching.until(['CLOSE_WRITE b']);
-		// Whatever else may have changed meanwhile is told before this.
+		// Any other pending events arrive before this one.
 		await h1.shell(`echo >${D}/found`);
 		await watching.until(['CLOSE_WRITE found']);
 
 		await h2.partition();
 		await untilSentinel(h2, 'writable', false);
 		await h1.shell(`cd ${D}; for i in 1 2 3 4 5; do echo $i >b; done; mkdir new; rm end`, [], SLOW);
-		t.deepEqual(watching.take(), [], 'cut off');
+		t.deepEqual(watching.take(), [], 'no events while partitioned');
 		await h2.healNet();
 		const after = await watching.until(['CLOSE_WRITE b', 'CREATE,ISDIR new', 'DELETE end']);
 		t.is(after.filter(event => event === 'CLOSE_WRITE b').length, 1, 'once');

@@ -1,13 +1,16 @@
-/** P8: what the overlay answers is what the filesystem below answers, question by question. */
+/** P8: each POSIX test case has the same result through the overlay as on the backing filesystem. */
 import {isDeepStrictEqual} from 'node:util';
 import {ANSWERS_PROGRAM, broken, differences, type Answers} from '../support/posix-answers.ts';
 import {endBackings, overEach} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** Over GlusterFS some of the overlay's answers are better than the bare mount's: those of ext4. */
+/** The one case that the overlay deliberately refuses over GlusterFS. */
 const REFUSED_ON_PURPOSE = 'zeroed ranges';
 
-/** Of several answers to one question each may be the better one. */
+/**
+ * Builds the expected result of a case with several values. Over GlusterFS, the overlay may match ext4 instead of the
+ * bare mount in each.
+ */
 const eachOfEither = (below: unknown, ext4: unknown, found: unknown): unknown =>
 	Array.isArray(below) && Array.isArray(ext4) && Array.isArray(found) && below.length === ext4.length
 		? below.map((answer: unknown, i) =>
@@ -23,7 +26,7 @@ overEach('files behave as on the backing filesystem', async (t, {kind, one}) => 
 		async ({ok}) => {
 			const ask = async (directory: string): Promise<Answers> =>
 				JSON.parse(await ok(`mkdir ${directory}; python3 ${ANSWERS_PROGRAM} ${directory}`)) as Answers;
-			// All paths are of the same length: some questions go to the limit of 4,095 bytes.
+			// All paths have the same length, because some cases reach the limit of 4,095 bytes.
 			await ok('mkdir $M/../bck $M/../loc; mount --bind $B $M/../bck');
 			const below = await ask('$M/../bck/p').finally(() => ok('umount $M/../bck'));
 			const found = await ask('$M/../mnt/q');
@@ -35,7 +38,7 @@ overEach('files behave as on the backing filesystem', async (t, {kind, one}) => 
 			}
 			const {[REFUSED_ON_PURPOSE]: zeroed, ...others} = found;
 			const refused = [16, 17, 16].map(how => [how, 'ENOTSUP', 20_000, 20_000]);
-			t.deepEqual(zeroed, refused, 'GlusterFS would say that it is done and do nothing');
+			t.deepEqual(zeroed, refused, 'GlusterFS would report success without zeroing');
 			const ext4 = await ask('$M/../loc/r');
 			const either = Object.fromEntries(
 				Object.keys(others).map(name => [

@@ -1,45 +1,42 @@
-/** A file that stays open and is appended to while the mount below is switched again and again (P6). */
+/** Appends to an open file while the backing mount is switched repeatedly (P6). */
 import test from 'ava';
 import {type ProbeReport} from '../support/probe.ts';
 import {probePath} from '../support/programs.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
 const SWITCHES = 20;
-/** Between two switches: some lines are written with nothing going on. */
+/** Seconds between two switches, so that some lines are written undisturbed. */
 const REST = '0.1';
 
-test.serial(
-	'appended with fsync every 10 ms across 20 switches: each acknowledged line exactly once',
-	async t => {
-		await withOverlay(
-			t,
-			async ({ok, tell, back}) => {
-				const numbers = Array.from({length: SWITCHES + 1}, (_, i) => i + 1);
-				await ok(`for g in ${numbers.join(' ')}; do mkdir $B/../g$g; mount --bind $B $B/../g$g; done`);
-				try {
-					await tell({do: 'refuse'});
-					await tell({do: 'switchTo', generation: 1, path: `${back}/../g1`});
+test.serial('each acknowledged append is in the file exactly once after 20 generation switches', async t => {
+	await withOverlay(
+		t,
+		async ({ok, tell, back}) => {
+			const numbers = Array.from({length: SWITCHES + 1}, (_, i) => i + 1);
+			await ok(`for g in ${numbers.join(' ')}; do mkdir $B/../g$g; mount --bind $B $B/../g$g; done`);
+			try {
+				await tell({do: 'refuse'});
+				await tell({do: 'switchTo', generation: 1, path: `${back}/../g1`});
+				await tell({do: 'open'});
+				const appending = ok(`node ${probePath} append $M/lines $B/../stop 10`);
+				await ok('until test -s $B/lines; do sleep 0.05; done');
+				for (const generation of numbers.slice(1)) {
+					await tell({do: 'switch'});
+					await tell({do: 'switchTo', generation, path: `${back}/../g${generation}`});
 					await tell({do: 'open'});
-					const appending = ok(`node ${probePath} append $M/lines $B/../stop 10`);
-					await ok('until test -s $B/lines; do sleep 0.05; done');
-					for (const generation of numbers.slice(1)) {
-						await tell({do: 'switch'});
-						await tell({do: 'switchTo', generation, path: `${back}/../g${generation}`});
-						await tell({do: 'open'});
-						await ok(`sleep ${REST}`);
-					}
-					await ok('touch $B/../stop');
-					const report = JSON.parse(await appending) as ProbeReport;
-					t.deepEqual(report.failed, [], JSON.stringify(report.answers));
-					t.true(report.acknowledged.length > SWITCHES);
-					const lines = (await ok('cat $B/lines')).split('\n').map(Number);
-					t.deepEqual(lines, [...report.acknowledged]);
-					t.log(`${lines.length} lines, the longest took ${report.maxMs} ms`);
-				} finally {
-					await ok(`for g in ${numbers.join(' ')}; do umount -l $B/../g$g; done`);
+					await ok(`sleep ${REST}`);
 				}
-			},
-			{detached: true, writeWaitMs: 10_000},
-		);
-	},
-);
+				await ok('touch $B/../stop');
+				const report = JSON.parse(await appending) as ProbeReport;
+				t.deepEqual(report.failed, [], JSON.stringify(report.answers));
+				t.true(report.acknowledged.length > SWITCHES);
+				const lines = (await ok('cat $B/lines')).split('\n').map(Number);
+				t.deepEqual(lines, [...report.acknowledged]);
+				t.log(`${lines.length} lines, the longest took ${report.maxMs} ms`);
+			} finally {
+				await ok(`for g in ${numbers.join(' ')}; do umount -l $B/../g$g; done`);
+			}
+		},
+		{detached: true, writeWaitMs: 10_000},
+	);
+});

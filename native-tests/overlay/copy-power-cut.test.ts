@@ -1,21 +1,23 @@
-/** The disk of the copy loses its power after files were replaced: each file is whole afterwards, and none is missing. */
+/** The mirror's disk loses power after files were replaced. Afterwards no file is torn or missing. */
 import * as fs from 'node:fs';
 import {join} from 'node:path';
 import {FILESYSTEM, ScratchCopy, until} from '../../test/support/scratch-copy.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {runOrThrow} from '../support/run-command.ts';
 
-/** More than a new directory syncs one by one. */
+/** More files than the follower syncs individually in a new directory. */
 const NAMES = Array.from({length: 80}, (_, n) => `d${n % 4}/f${n}`);
-/** Without `auto_da_alloc` ext4 does not write a renamed file's content by itself. */
+/** Without `auto_da_alloc`, ext4 does not flush a renamed file's content implicitly. */
 const MOUNT = 'mount -o loop,commit=300,noauto_da_alloc "$1" "$2"';
-/** EXT4_IOC_SHUTDOWN with flag 1: the log with the renames is written, contents are not. Only ever on a loop device. */
+/**
+ * EXT4_IOC_SHUTDOWN with flag 1 flushes the log, including renames, but no data. The script accepts only loop devices.
+ */
 const CUT = `import fcntl, os, struct, sys
 disk = os.open(sys.argv[1], os.O_RDONLY)
 if os.major(os.fstat(disk).st_dev) != 7: sys.exit('no loop device')
 fcntl.ioctl(disk, 0x8004587d, struct.pack('I', 1))`;
 
-nativeTest(['root'], 'after a power cut each file of the copy is an old or a new one', async t => {
+nativeTest(['root'], 'after a power cut each mirrored file has its old or its new content', async t => {
 	const copy = new ScratchCopy(t);
 	const image = join(copy.tree, '..', 'disk');
 	const shell = async (script: string) => runOrThrow([], ['sh', '-ec', script, 'sh', image, copy.directory]);
@@ -29,12 +31,12 @@ nativeTest(['root'], 'after a power cut each file of the copy is an old or a new
 	try {
 		const follower = copy.follower({onProblem: () => undefined});
 		follower.follow({path: copy.tree}, FILESYSTEM);
-		await until('the first copy', () => follower.isComplete);
+		await until('the first scan', () => follower.isComplete);
 		for (const name of NAMES.slice(0, 20)) replace(name, 22);
 		await until('the changes', () => follower.isComplete);
 		await runOrThrow([], ['python3', '-c', CUT, copy.directory]);
 		await follower.stop();
-		// Of a copy: a namespace that another test has made meanwhile may keep the old device.
+		// Mounts a copy of the image, because another test's new namespace may pin the old loop device.
 		await shell(`umount --lazy "$2"; cp --sparse=always "$1" "$1.copy"; mv "$1.copy" "$1"; ${MOUNT}`);
 		const wrong = NAMES.map(name => [name, copy.read(name)] as const).filter(
 			([name, content]) => content !== `${name} 1` && content !== `${name} 22`,

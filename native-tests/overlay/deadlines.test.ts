@@ -1,10 +1,10 @@
-/** Each class of requests has its own deadline, and an overdue one is answered ETIMEDOUT while its thread still hangs. */
+/** Each request class has its own deadline. An overdue request gets ETIMEDOUT while its thread still hangs. */
 import {writeFileSync} from 'node:fs';
 import test from 'ava';
 import {start} from '../support/child.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** Opens the file, waits to be told, and says how a write ends and after how many seconds. */
+/** Opens the file, waits for `go`, then prints the result and duration of one write. */
 const WRITE_WHEN_TOLD = `import errno, os, sys, time
 fd = os.open(sys.argv[1], os.O_WRONLY)
 open(sys.argv[2] + '/ready', 'w').close()
@@ -15,7 +15,7 @@ except OSError as error: how = errno.errorcode[error.errno]
 print(how, round(time.monotonic() - start, 2))
 `;
 
-test.serial('reads, writes and lock waits end after the time of their class', async t => {
+test.serial('reads, writes and lock waits each time out after their own deadline', async t => {
 	await withOverlay(t, async inner => {
 		await withOverlay(
 			t,
@@ -35,7 +35,7 @@ test.serial('reads, writes and lock waits end after the time of their class', as
 				await ok(`until test -e ${inner.back}/ready; do sleep 0.05; done`);
 				process.kill(inner.pid, 'SIGSTOP');
 				try {
-					// One after the other: in the kernel a lookup waits for a change in the same directory.
+					// Sequential, because in the kernel a lookup waits for a mutation in the same directory.
 					const read = await start('stat', [`${mnt}/d/missing`]).result;
 					t.regex(read.stderr, /timed out/);
 					t.true(read.ms > 700 && read.ms < 3500 + 10 * calm.ms, `a read: ${read.ms} ms`);

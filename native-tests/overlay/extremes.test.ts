@@ -1,11 +1,16 @@
-/** Very large directories that change, other filesystems below, what is refused on purpose, and what a write costs. */
+/**
+ * Edge cases: huge directories that change, nested mounts, deliberately unsupported features, and the cost of a write.
+ */
 import {endBackings, overEach} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** HEKAFS_ENTRIES sets another number; GlusterFS takes some minutes to make 100,000. */
+/** HEKAFS_ENTRIES overrides this. GlusterFS takes several minutes to create 100,000 files. */
 const ENTRIES = {local: 100_000, GlusterFS: 1000};
 
-/** Lists the directory while another process adds and removes names: what stays is seen once, what is seen was there. */
+/**
+ * Lists a directory while another process adds and removes names. Stable names must appear once, and no name that
+ * never existed.
+ */
 const LIST_WHILE_CHANGING = `import os, sys, subprocess, time
 mnt, back, count = sys.argv[1], sys.argv[2], int(sys.argv[3])
 changer = subprocess.Popen([sys.executable, "-c", """
@@ -51,29 +56,32 @@ ${LIST_WHILE_CHANGING}PY`,
 	);
 });
 
-overEach('another filesystem mounted below is refused: its inode numbers are not ours', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async ({ok, sh}) => {
-			await ok('mkdir $B/other $B/mine; mount -t tmpfs none $B/other; echo x >$B/other/f');
-			try {
-				for (const name of ['other', 'other/f', 'other/new'])
-					t.regex((await sh(`stat $M/${name}`)).stderr, /Invalid cross-device link/);
-				t.regex((await sh('echo x >$M/other/new')).stderr, /Invalid cross-device link/);
-				t.is(
-					await ok('ls $M; touch $M/mine/f; ls -d $M/mine/*'),
-					`mine\nother\n$M/mine/f`.replace('$M', await ok('echo $M')),
-				);
-			} finally {
-				await ok('umount $B/other');
-			}
-			await ok('test ! -e $B/other/new; sleep 1.1; touch $M/other/f; test -e $B/other/f');
-		},
-		{backing: one},
-	);
-});
+overEach(
+	'refuses a filesystem mounted inside the backing, whose inode numbers could collide',
+	async (t, {one}) => {
+		await withOverlay(
+			t,
+			async ({ok, sh}) => {
+				await ok('mkdir $B/other $B/mine; mount -t tmpfs none $B/other; echo x >$B/other/f');
+				try {
+					for (const name of ['other', 'other/f', 'other/new'])
+						t.regex((await sh(`stat $M/${name}`)).stderr, /Invalid cross-device link/);
+					t.regex((await sh('echo x >$M/other/new')).stderr, /Invalid cross-device link/);
+					t.is(
+						await ok('ls $M; touch $M/mine/f; ls -d $M/mine/*'),
+						`mine\nother\n$M/mine/f`.replace('$M', await ok('echo $M')),
+					);
+				} finally {
+					await ok('umount $B/other');
+				}
+				await ok('test ! -e $B/other/new; sleep 1.1; touch $M/other/f; test -e $B/other/f');
+			},
+			{backing: one},
+		);
+	},
+);
 
-overEach('ACLs and file capabilities are refused, and nobody takes them for kept', async (t, {one}) => {
+overEach('refuses ACLs and file capabilities instead of silently dropping them', async (t, {one}) => {
 	await withOverlay(
 		t,
 		async ({ok}) => {
@@ -95,22 +103,25 @@ PY`);
 	);
 });
 
-overEach('a write is one request: no look for set-id bits or capabilities before it', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async ({ok, stats}) => {
-			await ok('touch $M/f; chmod 666 $M/f');
-			const before = await stats();
-			await ok(`python3 - $M/f <<'PY'
+overEach(
+	'a write is one request, without a prior check for set-ID bits or capabilities',
+	async (t, {one}) => {
+		await withOverlay(
+			t,
+			async ({ok, stats}) => {
+				await ok('touch $M/f; chmod 666 $M/f');
+				const before = await stats();
+				await ok(`python3 - $M/f <<'PY'
 import os, sys
 os.setgroups([]), os.setgid(1000), os.setuid(1000)
 fd = os.open(sys.argv[1], os.O_WRONLY)
 for i in range(200): os.pwrite(fd, b'x', i)
 PY`);
-			const requests = (await stats()).requests - before.requests;
-			t.log(`200 writes took ${requests} requests`);
-			t.true(requests >= 200 && requests < 220, String(requests));
-		},
-		{backing: one},
-	);
-});
+				const requests = (await stats()).requests - before.requests;
+				t.log(`200 writes took ${requests} requests`);
+				t.true(requests >= 200 && requests < 220, String(requests));
+			},
+			{backing: one},
+		);
+	},
+);

@@ -1,10 +1,10 @@
-/** The gate as programs see it: refusals, modes, waiting, and the virtual files that tell about it. */
+/** The gate from a client's view: refusals, modes, waiting, and the sentinel files that report its state. */
 import test from 'ava';
 import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 
-/** Every way to change something; `$M/f` is a file, `$M/d` a directory, file descriptor 5 is open for writing on `$M/f`. */
+/** Every kind of mutation. `$M/f` is a file, `$M/d` a directory, and `fd` is open for writing on `$M/f`. */
 const MUTATIONS: readonly (readonly [string, string])[] = [
 	['CREATE', 'open("/new",os.O_CREAT|os.O_WRONLY)'],
 	['CREATE O_EXCL', 'open("/new",os.O_CREAT|os.O_EXCL|os.O_WRONLY)'],
@@ -30,7 +30,7 @@ const MUTATIONS: readonly (readonly [string, string])[] = [
 	['copy_file_range', 'os.copy_file_range(rd,fd,1,0,100)'],
 ];
 
-/** Tries each mutation once; prints those that do not give EROFS, then the median and the maximum of the times in ms. */
+/** Tries each mutation once. Prints those that do not fail with EROFS, then the median and maximum latency in ms. */
 const TRY_ALL = `import errno,os,sys,time
 m=sys.argv[1]
 fd=os.open(m+"/f",os.O_WRONLY); rd=os.open(m+"/f",os.O_RDONLY)
@@ -62,7 +62,7 @@ test.serial(
 			await ok('echo >$B/go; kill $(cat $B/pid)');
 			const [, median, longest] = /^ready\ndone (\d+) (\d+)$/.exec(await tried) ?? [];
 			t.true(Number(median) <= 50, await tried);
-			t.true(Number(longest) <= 1500, `${longest} ms: who waits for the gate waits for 2 s`);
+			t.true(Number(longest) <= 1500, `${longest} ms; waiting for the gate would take 2 s`);
 			t.is(await ok('cat $M/f; ls $M | grep -c "^[fd]$"'), 'x\n2');
 		});
 	},
@@ -70,7 +70,7 @@ test.serial(
 
 nativeTest(
 	['root', 'fuse', 'rsync'],
-	'a closed gate leaves modes as they are: copies that are taken then have them, too',
+	'a closed gate does not change modes, so tar and rsync copy the real ones',
 	async t => {
 		await withOverlay(t, async ({tell, ok}) => {
 			await ok(`mkdir $M/tree; cd $M/tree; mkdir -m 2775 group; mkdir -m 700 private; for mode in 400 600 644 755 4711; do
@@ -86,7 +86,7 @@ nativeTest(
 	},
 );
 
-test.serial('while the gate is switching mutations wait for it, and reads do not', async t => {
+test.serial('mutations wait while the gate is switching, and reads do not', async t => {
 	await withOverlay(
 		t,
 		async ({tell, ok, sh}) => {
@@ -102,57 +102,54 @@ test.serial('while the gate is switching mutations wait for it, and reads do not
 	);
 });
 
-test.serial(
-	'while servers heal, a name that a file has left and that comes back never leads to it',
-	async t => {
-		await withOverlay(
-			t,
-			async ({tell, ok, sh, stats}) => {
-				/** @param count how many of its requests the writer has sent when `meanwhile` runs */
-				const writeAtClosedGate = async (name: string, count: number, meanwhile = 'true'): Promise<void> => {
-					await tell({do: 'switch'});
-					await ok('stat $M/d');
-					const {requests} = await stats();
-					const written = ok(`echo next >$M/d/${name}`);
-					await waitFor(async () => (await stats()).requests >= requests + count, {what: 'the writer waits'});
-					await ok(meanwhile);
-					await tell({do: 'degrade'});
-					await written;
-				};
-				await ok('mkdir $M/d; cd $M/d; for f in kept early late; do echo live >$f.new; mv $f.new $f; done');
+test.serial('during a heal, a resurrected former name never resolves to the renamed file', async t => {
+	await withOverlay(
+		t,
+		async ({tell, ok, sh, stats}) => {
+			/** Writes to a name at a switching gate. Runs `meanwhile` after the writer has sent `count` requests. */
+			const writeAtClosedGate = async (name: string, count: number, meanwhile = 'true'): Promise<void> => {
+				await tell({do: 'switch'});
+				await ok('stat $M/d');
+				const {requests} = await stats();
+				const written = ok(`echo next >$M/d/${name}`);
+				await waitFor(async () => (await stats()).requests >= requests + count, {what: 'the writer waits'});
+				await ok(meanwhile);
 				await tell({do: 'degrade'});
-				// The name can't be removed.
-				await ok('ln $B/d/kept $B/d/kept.new; chattr +i $B/d');
-				const refused = await sh('echo next >$M/d/kept.new; chattr -i $B/d');
-				t.regex(refused.stderr, /not connected/);
+				await written;
+			};
+			await ok('mkdir $M/d; cd $M/d; for f in kept early late; do echo live >$f.new; mv $f.new $f; done');
+			await tell({do: 'degrade'});
+			// The stale name cannot be removed.
+			await ok('ln $B/d/kept $B/d/kept.new; chattr +i $B/d');
+			const refused = await sh('echo next >$M/d/kept.new; chattr -i $B/d');
+			t.regex(refused.stderr, /not connected/);
 
-				// It is back, and the gate is closed at the LOOKUP.
-				await ok('ln $B/d/early $B/d/early.new');
-				await writeAtClosedGate('early.new', 1);
-				// It comes back between LOOKUP and CREATE, which waits at the gate.
-				await writeAtClosedGate('late.new', 2, 'ln $B/d/late $B/d/late.new');
-				t.is(await ok('cd $B/d; cat kept early late early.new late.new'), 'live\nlive\nlive\nnext\nnext');
-			},
-			{attrTimeoutMs: 600_000, writeWaitMs: 600_000},
-		);
-	},
-);
+			// The name is already resurrected, and the gate is closed at the LOOKUP.
+			await ok('ln $B/d/early $B/d/early.new');
+			await writeAtClosedGate('early.new', 1);
+			// The name is resurrected between LOOKUP and CREATE, which waits at the gate.
+			await writeAtClosedGate('late.new', 2, 'ln $B/d/late $B/d/late.new');
+			t.is(await ok('cd $B/d; cat kept early late early.new late.new'), 'live\nlive\nlive\nnext\nnext');
+		},
+		{attrTimeoutMs: 600_000, writeWaitMs: 600_000},
+	);
+});
 
-test.serial('a mutation waits no longer than it may for a gate that is switching', async t => {
+test.serial('a mutation waits for a switching gate no longer than the write wait', async t => {
 	await withOverlay(
 		t,
 		async ({tell, sh}) => {
 			await tell({do: 'switch'});
 			const late = await sh('echo x >$M/late');
 			t.regex(late.stderr, /Read-only file system/);
-			// The deadline of 10 s comes later.
+			// Well before the request deadline of 10 s.
 			t.true(late.ms > 1000 && late.ms < 9000, String(late.ms));
 		},
 		{writeWaitMs: 1500},
 	);
 });
 
-test.serial('sentinels exist as the gate says, also for root, and from the first second', async t => {
+test.serial("sentinels follow the gate's state, even for root and before a backing is attached", async t => {
 	await withOverlay(
 		t,
 		async ({tell, ok}) => {
@@ -180,31 +177,34 @@ test.serial('sentinels exist as the gate says, also for root, and from the first
 	);
 });
 
-test.serial('the virtual directory: what it lists, modes, sizes, content fixed at open', async t => {
-	await withOverlay(t, async ({tell, ok}) => {
-		await tell({do: 'publish', texts: {reason: 'no-quorum\ttoo few\n', status: 'x'.repeat(50_000)}});
-		t.is(
-			await ok('ls $M/.hekafs | tr "\\n" " "'),
-			'control epoch heals healthy members metrics reason rejected servers status version writable',
-		);
-		t.is(await ok('stat -c "%a %s" $M/.hekafs/reason $M/.hekafs/status'), '444 18\n444 50000');
-		t.is(await ok('stat -c %a $M/.hekafs $M/.hekafs/control'), '555\n200');
-		t.is(await ok('cat $M/.hekafs/reason'), 'no-quorum\ttoo few');
-		t.is(await ok('cp $M/.hekafs/status $M/copy; wc -c <$B/copy'), '50000');
-		const slow = ok(
-			'exec 5<$M/.hekafs/reason; touch $B/opened; until test -e $B/go; do sleep 0.05; done; cat <&5',
-		);
-		await ok('until test -e $B/opened; do sleep 0.05; done');
-		await tell({do: 'publish', texts: {reason: 'other\n'}});
-		t.is(await ok('cat $M/.hekafs/reason; touch $B/go'), 'other');
-		t.is(await slow, 'no-quorum\ttoo few');
-		t.is(await ok('ls -A $M | grep -c hekafs || true'), '0');
-		await ok('find $M >/dev/null; grep -r other $M/.hekafs | grep -q reason; df $M/.hekafs >/dev/null');
-	});
-});
+test.serial(
+	'the virtual directory has the expected files, modes and sizes, with content fixed at open',
+	async t => {
+		await withOverlay(t, async ({tell, ok}) => {
+			await tell({do: 'publish', texts: {reason: 'no-quorum\ttoo few\n', status: 'x'.repeat(50_000)}});
+			t.is(
+				await ok('ls $M/.hekafs | tr "\\n" " "'),
+				'control epoch heals healthy members metrics reason rejected servers status version writable',
+			);
+			t.is(await ok('stat -c "%a %s" $M/.hekafs/reason $M/.hekafs/status'), '444 18\n444 50000');
+			t.is(await ok('stat -c %a $M/.hekafs $M/.hekafs/control'), '555\n200');
+			t.is(await ok('cat $M/.hekafs/reason'), 'no-quorum\ttoo few');
+			t.is(await ok('cp $M/.hekafs/status $M/copy; wc -c <$B/copy'), '50000');
+			const slow = ok(
+				'exec 5<$M/.hekafs/reason; touch $B/opened; until test -e $B/go; do sleep 0.05; done; cat <&5',
+			);
+			await ok('until test -e $B/opened; do sleep 0.05; done');
+			await tell({do: 'publish', texts: {reason: 'other\n'}});
+			t.is(await ok('cat $M/.hekafs/reason; touch $B/go'), 'other');
+			t.is(await slow, 'no-quorum\ttoo few');
+			t.is(await ok('ls -A $M | grep -c hekafs || true'), '0');
+			await ok('find $M >/dev/null; grep -r other $M/.hekafs | grep -q reason; df $M/.hekafs >/dev/null');
+		});
+	},
+);
 
 test.serial(
-	'the virtual directory hides the machinery and can be neither made, moved nor removed',
+	'the virtual directory hides internal metadata and cannot be created, moved or removed',
 	async t => {
 		await withOverlay(t, async ({ok}) => {
 			await ok('mkdir -p $B/.hekafs/markers; echo secret >$B/.hekafs/secret');
@@ -232,7 +232,7 @@ test.serial(
 	},
 );
 
-test.serial('control takes known words, from root only', async t => {
+test.serial('the control file accepts only known commands, and only from root', async t => {
 	await withOverlay(t, async ({ok, stats}) => {
 		await ok('echo verify >$M/.hekafs/control; printf heal >>$M/.hekafs/control');
 		t.regex(await ok('echo nonsense 2>&1 >$M/.hekafs/control || true'), /Invalid argument/);

@@ -1,9 +1,11 @@
-/** Switching the mount below, and that everything that was given out comes back. */
+/** Tests switching to a new generation of the backing mount, and the overlay's resource use at scale. */
 import test from 'ava';
 import {type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
 import {PATIENCE_MS, waitFor} from '../support/wait-for.ts';
 
-/** Two mounts of one directory, as two generations of a GlusterFS mount are: the same inode numbers. */
+/**
+ * Provides two mounts of one directory. Like two generations of a GlusterFS mount, they have the same inode numbers.
+ */
 const withTwoMounts = async (
 	{ok, tell, back}: OverlayUnderTest,
 	body: () => Promise<void>,
@@ -19,7 +21,7 @@ const withTwoMounts = async (
 	}
 };
 
-test.serial('open handles, locks and working directories go over to a new generation', async t => {
+test.serial('open handles, locks and working directories carry over to a new generation', async t => {
 	await withOverlay(
 		t,
 		async overlay => {
@@ -49,11 +51,11 @@ test.serial('open handles, locks and working directories go over to a new genera
 	);
 });
 
-test.serial('locks of handles that nobody uses just now go over at once', async t => {
+test.serial('locks of idle handles carry over immediately', async t => {
 	await withOverlay(
 		t,
 		async ({ok, tell, back}) => {
-			// Two filesystems that are copies of each other: the same inode numbers, but the locks of one are not the other's.
+			// Two copies of one filesystem have the same inode numbers but separate locks.
 			await ok(`cd $B/..; truncate -s 8M a.img; mkfs.ext4 -q a.img; mkdir g1 g2; mount -o loop a.img g1
 			: >g1/l; umount g1; cp a.img b.img; mount -o loop a.img g1; mount -o loop b.img g2`);
 			try {
@@ -113,7 +115,7 @@ test.serial('a write that waits during the switch lands in the new generation', 
 	);
 });
 
-test.serial('a root that is not there is refused and the generation before stays', async t => {
+test.serial('a missing root is refused and the previous generation stays in use', async t => {
 	await withOverlay(t, async ({tell, ok}) => {
 		await ok('echo x >$M/f');
 		await t.throwsAsync(tell({do: 'switchTo', generation: 7, path: '/nonexistent/root'}), {
@@ -147,7 +149,7 @@ test.serial('20,000 entries are listed completely and quickly', async t => {
 	});
 });
 
-test.serial('eight processes work in one directory', async t => {
+test.serial('eight processes work concurrently in one directory', async t => {
 	await withOverlay(t, async ({ok, stats}) => {
 		await ok(
 			`for p in 1 2 3 4 5 6 7 8; do (
@@ -158,16 +160,16 @@ test.serial('eight processes work in one directory', async t => {
 	});
 });
 
-test.serial('a file that a slow mount makes after the next one has taken over is no error', async t => {
+test.serial('a create that completes on a slow mount after a generation switch succeeds', async t => {
 	const patient = {writeWaitMs: PATIENCE_MS, deadlines: {writesMs: PATIENCE_MS}};
 	const createLate = async (slow: OverlayUnderTest, {tell, sh, stats}: OverlayUnderTest): Promise<void> => {
 		await tell({do: 'switchTo', generation: 1, path: slow.mnt});
 		await tell({do: 'open'});
-		// Lookups pass there, and CREATE waits.
+		// On the slow mount, lookups pass and CREATE waits.
 		await slow.tell({do: 'switch'});
 		const writing = sh('echo x >$M/f');
 		await waitFor(async () => (await stats()).inFlightMutations === 1, {what: 'CREATE waits'});
-		// The same files on another device, as with each new private mount.
+		// The same files on another device, as with every new private mount.
 		await tell({do: 'switchTo', generation: 2, path: slow.back});
 		await tell({do: 'open'});
 		await slow.tell({do: 'open'});

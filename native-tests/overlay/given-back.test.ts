@@ -1,28 +1,31 @@
-/** Whatever clients did, and however they ended: nodes, names, handles and descriptors come back to what they were. */
+/** Inodes, names, handles and descriptors are released, whatever clients did and however they exited. */
 import {type ExecutionContext} from 'ava';
 import {endBackings, overEach} from '../support/backings.ts';
 import {eventually} from '../support/child.ts';
 import {type OverlayStatsAnswer, type OverlayUnderTest, withOverlay} from '../support/overlay-under-test.ts';
 
 const allGivenBack = async (t: ExecutionContext, {ok, stats}: OverlayUnderTest): Promise<void> => {
-	await eventually('everything is given back', async () => {
+	await eventually('all inodes, names and handles are released', async () => {
 		await ok('rm -rf $M/*; echo 2 >/proc/sys/vm/drop_caches');
 		const {nodes, names, handles} = await stats();
 		return nodes === 0 && names === 0 && handles === 0;
 	}).catch(async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`));
 };
 
-/** Of a thread, for its event loop. Workers that were started because requests waited stay for some seconds. */
+/** Descriptors for a worker's event loop. Extra workers started under load stay for a few seconds. */
 const PER_WORKER = 4;
 
-/** Two more may stay open: what threads keep for their next call. What hangs on the servers is closed after the answer. */
+/**
+ * Allows two extra descriptors, which threads cache for their next call. Closes that involve the servers happen after
+ * the reply.
+ */
 const descriptorsGivenBack = async (
 	t: ExecutionContext,
 	{stats}: OverlayUnderTest,
 	before: Pick<OverlayStatsAnswer, 'descriptors' | 'workers'>,
 ): Promise<void> => {
 	let seen = '';
-	await eventually('descriptors are given back', async () => {
+	await eventually('descriptors are released', async () => {
 		const {descriptors, workers} = await stats();
 		seen = `${descriptors} with ${workers} workers, ${before.descriptors} with ${before.workers} before`;
 		return descriptors <= before.descriptors + 2 + PER_WORKER * (workers - before.workers);
@@ -31,7 +34,7 @@ const descriptorsGivenBack = async (
 
 endBackings();
 
-overEach('what the kernel forgets is forgotten', async (t, {one}) => {
+overEach('releases inodes that the kernel forgets', async (t, {one}) => {
 	await withOverlay(
 		t,
 		async overlay => {
@@ -51,7 +54,10 @@ overEach('what the kernel forgets is forgotten', async (t, {one}) => {
 	);
 });
 
-/** Locks of every kind, had and not had, on files with and without a name; the last process is killed as it is. */
+/**
+ * Takes and is refused every kind of lock, on linked and unlinked files. The last process is killed while it holds
+ * locks.
+ */
 const LOCKS = `import fcntl, os, struct, sys, time
 path = sys.argv[1]
 def ofd(fd, kind, start=0): fcntl.fcntl(fd, 37, struct.pack('hhqqi4x', kind, 0, start, 10, 0))
@@ -80,19 +86,22 @@ time.sleep(0.3)
 os.kill(0, 9)
 `;
 
-overEach('locks that were had, refused, waited for, or left behind by a killed process', async (t, {one}) => {
-	await withOverlay(
-		t,
-		async overlay => {
-			const {ok, stats} = overlay;
-			const before = await stats();
-			t.is(await ok(`setsid -w python3 -c "${LOCKS}" $M/f 2>&1 || true`), '');
-			await eventually('no handle is left', async () => (await stats()).handles === 0).catch(
-				async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`),
-			);
-			await allGivenBack(t, overlay);
-			await descriptorsGivenBack(t, overlay, before);
-		},
-		{backing: one},
-	);
-});
+overEach(
+	'releases locks that were granted, refused, waited for or held by a killed process',
+	async (t, {one}) => {
+		await withOverlay(
+			t,
+			async overlay => {
+				const {ok, stats} = overlay;
+				const before = await stats();
+				t.is(await ok(`setsid -w python3 -c "${LOCKS}" $M/f 2>&1 || true`), '');
+				await eventually('no handle is left', async () => (await stats()).handles === 0).catch(
+					async (error: unknown) => t.fail(`${String(error)} ${JSON.stringify(await stats())}`),
+				);
+				await allGivenBack(t, overlay);
+				await descriptorsGivenBack(t, overlay, before);
+			},
+			{backing: one},
+		);
+	},
+);

@@ -1,15 +1,15 @@
 /**
- * A backing that stops answering: sentinels must not notice (P5). The backing is another overlay, whose process is
- * stopped, just as a GlusterFS client may be.
+ * A hung backing must not delay sentinels (P5). The backing is a second overlay whose process is stopped, like a hung
+ * GlusterFS client.
  */
 import test from 'ava';
 import {start} from '../support/child.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** Lookups that hang, beside eight other requests; HEKAFS_HUNG_LOOKUPS sets another number. */
+/** Number of hung lookups, in addition to eight other requests. HEKAFS_HUNG_LOOKUPS overrides it. */
 const LOOKUPS = Number(process.env['HEKAFS_HUNG_LOOKUPS'] ?? 12);
 
-/** Stats a file again and again; prints the 99th percentile and the maximum in ms. */
+/** Stats a file 300 times and prints the 99th percentile and the maximum in ms. */
 const STAT_MANY = `import os,sys,time
 ms=[]
 for i in range(300):
@@ -21,7 +21,7 @@ ms.sort(); print(round(ms[296],2),round(ms[-1],2))
 `;
 
 test.serial(
-	'sentinels answer in milliseconds while the backing hangs, with every kind of request hanging',
+	'sentinels respond within milliseconds while every kind of request hangs in the backing',
 	async t => {
 		await withOverlay(t, async inner => {
 			await withOverlay(
@@ -47,21 +47,21 @@ test.serial(
 							start('/bin/ls', ['-l', mnt, `${mnt}/d`]),
 						];
 						await ok('sleep 0.5');
-						// A client that is killed goes away, though its request hangs: after another 9 s, else.
+						// A killed client exits at once, although its request would hang for another 9 s.
 						const killed = hung[0]!;
 						const killedAtMs = performance.now();
 						killed.child.kill('SIGKILL');
 						await killed.result;
 						t.true(performance.now() - killedAtMs < 5000);
 						for (const sentinel of ['writable', 'degraded', 'reason'])
-							t.true((await p99(sentinel)) < 20 + 10 * calm, `${sentinel}; nothing hangs: ${calm} ms`);
+							t.true((await p99(sentinel)) < 20 + 10 * calm, `${sentinel}; baseline: ${calm} ms`);
 						t.regex(await ok('cat $M/.hekafs/reason; ls $M/.hekafs; stat -c %F $M'), /directory/);
 						await tell({do: 'refuse'});
 						const refused = await sh('echo x >>$M/.hekafs/reason; ! test -e $M/.hekafs/writable');
 						t.is(refused.code, 0, refused.stderr);
-						t.true(refused.ms < 2000, `${refused.ms} ms: who waits for the gate waits for 2 s`);
-						// The kernel lets one MKDIR at a time into a directory, and each would have its own deadline to wait for.
-						// Without a backing what is still to come is answered from memory.
+						t.true(refused.ms < 2000, `${refused.ms} ms; waiting for the gate would take 2 s`);
+						// The kernel serializes MKDIRs in a directory, and each would wait for its own deadline. After the detach,
+						// the remaining ones are answered from memory.
 						await tell({do: 'detach'});
 						for (const {result} of hung.slice(1)) {
 							const {timedOut, code} = await result;

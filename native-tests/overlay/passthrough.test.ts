@@ -1,9 +1,9 @@
-/** Each ordinary file operation through the overlay, as programs see it, against the directory below. */
+/** Runs each ordinary file operation through the overlay and checks its effect on the backing directory. */
 import test from 'ava';
 import {endBackings, overGluster} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
 
-/** Operation, script; the script's exit status is the verdict. `$M` is the mount, `$B` the backing. */
+/** Title and script of each case. The script's exit status is the result. `$M` is the mount, `$B` the backing. */
 const CASES: readonly (readonly [string, string])[] = [
 	[
 		'write, read, append, truncate',
@@ -58,7 +58,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 		`ln -s x $M/l; chown -h 1234:5678 $M/l; test $(stat -c %u:%g $B/l) = 1234:5678`,
 	],
 	[
-		'files belong to who makes them',
+		'new files belong to their creator',
 		`chmod 1777 $M; setpriv --reuid 1000 --regid 1000 --clear-groups sh -c "umask 027; echo x >$M/f; mkdir $M/d; ln -s x $M/l; mkfifo $M/p"; for f in f d l p; do test $(stat -c %u:%g $B/$f) = 1000:1000; done; test $(stat -c %a $B/f) = 640; test $(stat -c %a $B/d) = 750`,
 	],
 	[
@@ -82,7 +82,7 @@ two"; : >$M/f; test ! -s $B/f; truncate -s 1000 $M/f; test $(stat -c %s $M/f) = 
 		`: >$M/f; (for i in $(seq 200); do echo over >>$M/f; done) & (for i in $(seq 200); do echo under >>$B/f; done); wait; test $(wc -l <$B/f) = 400; test $(grep -cx over $B/f) = 200`,
 	],
 	[
-		'creating what another node made meanwhile',
+		'creating a file that another node has just created',
 		`python3 - $M $B <<'PY'
 import os,sys
 m,b=sys.argv[1:]
@@ -110,7 +110,7 @@ assert os.fstat(fd).st_size==10 and os.stat(m+'/f').st_size==3
 PY`,
 	],
 	[
-		'a file goes on when one of its descriptors was closed, without its name too',
+		'an unlinked file stays usable after one of its descriptors is closed',
 		`exec 5<>$M/f; exec 6>&5; printf one >&5; exec 5>&-; rm $M/f; printf two >&6; test "$(python3 -c 'import os; print(os.pread(6,9,0).decode())')" = onetwo; exec 6>&-; test -z "$(ls $M)"`,
 	],
 	[
@@ -133,7 +133,7 @@ PY`,
 		`echo x >$M/f; setfattr -n user.a -v 1 $M/f; setfattr -n user.empty $M/f; test "$(getfattr --only-values -n user.a $B/f)" = 1; test $(getfattr -d $M/f | grep -c user.) = 2; setfattr -x user.a $M/f; fails getfattr -n user.a $M/f; mkdir $M/d; setfattr -n user.d -v 2 $M/d; getfattr -n user.d $B/d >/dev/null`,
 	],
 	[
-		'backing attributes are out of reach',
+		'the internal xattrs of the backing are hidden',
 		`echo x >$M/f; setfattr -n trusted.mine -v 1 $B/f; fails setfattr -n trusted.mine -v 2 $M/f; fails setfattr -x trusted.mine $M/f; fails getfattr -n trusted.mine $M/f; test "$(getfattr --only-values -n trusted.mine $B/f)" = 1; getfattr -d -m - $M/f | fails grep trusted`,
 	],
 	[
@@ -141,7 +141,7 @@ PY`,
 		`test $(stat -f -c %S $M) = $(stat -f -c %S $B); test $(stat -f -c %b $M) = $(stat -f -c %b $B)`,
 	],
 	[
-		'names with newlines and bytes that are no UTF-8',
+		'names with newlines and invalid UTF-8',
 		`n=$(printf 'a\\nb'); echo 1 >"$M/$n"; u=$(printf 'c\\351\\377'); echo 2 >"$M/$u"; test "$(cat "$B/$n")" = 1; test "$(cat "$B/$u")" = 2; mv "$M/$u" "$M/$u$u"; ls -b $M | grep -q '351.377c'; rm "$M/$n" "$M/$u$u"; test -z "$(ls $M)"`,
 	],
 	[
@@ -254,7 +254,7 @@ PY`,
 	],
 ];
 
-/** What GlusterFS does not do; there the answers are the bare mount's (answers.test.ts). */
+/** Operations that GlusterFS does not support. There the overlay behaves like the bare mount (answers.test.ts). */
 const LOCAL_ONLY: typeof CASES = [
 	[
 		'rename flags',
@@ -272,7 +272,7 @@ assert renameat2('/a','/c',1)==0 and not os.path.exists(m+'/a')
 PY`,
 	],
 	[
-		'O_TMPFILE and its first name',
+		'O_TMPFILE and linkat',
 		`python3 - $M <<'PY'
 import os,sys
 m=sys.argv[1]

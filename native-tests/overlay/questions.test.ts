@@ -1,6 +1,6 @@
 /**
- * How often the servers are asked when something is changed. Each question costs every server and the node time, and its user waits for most of them:
- * who adds one makes all changes slower.
+ * Limits the number of round trips to the servers per operation. Each one costs CPU time on every server, and clients
+ * wait for most.
  */
 import {fileURLToPath} from 'node:url';
 import {type ClientMount, mountGeneration} from '../../src/gluster/client-mount.ts';
@@ -10,7 +10,7 @@ import {withOverlay} from '../support/overlay-under-test.ts';
 import {nativeTest} from '../support/requirements.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../../native-tests/support/questions.py', import.meta.url));
-/** What the private mount's kernel knows does not expire meanwhile, however slow the machine is. */
+/** Cache timeout of the private mount, long enough that nothing expires even on a slow machine. */
 const LONG_S = 600;
 
 const mountThatForgetsNothing = async (lab: GlusterLab): Promise<ClientMount> => {
@@ -25,9 +25,11 @@ interface Answer {
 }
 
 /**
- * For one change, at most. LOOKUP: the name, which the kernel above asks for first, and the one below once more when it makes it or renames to it; and the
- * directory, by name or (STAT) by its gfid, since each of these changes counts as a lock (ADR-0040). FSTAT: the length of a file whose content may be
- * new, at its open and, within 0.3 s of a lock, once more when the kernel asks for it.
+ * The maximum number of each GlusterFS operation per change.
+ * - LOOKUP: the name, once for the overlay and once more when the private mount creates it or renames to it. Also the
+ *   directory, by name or by gfid (STAT), since each of these changes counts as a lock (ADR-0040).
+ * - FSTAT: the size of a file that may have changed, at open and, within 0.3 s of a lock, again when the kernel
+ *   requests it.
  */
 const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
 	create: {LOOKUP: 3, CREATE: 1, WRITE: 1, FLUSH: 1},
@@ -37,7 +39,7 @@ const ALLOWED: Readonly<Record<string, Readonly<Record<string, number>>>> = {
 	label: {},
 };
 
-nativeTest(['root', 'fuse', 'gluster'], 'the servers are asked no more often than it takes', async t => {
+nativeTest(['root', 'fuse', 'gluster'], 'operations need no more round trips than expected', async t => {
 	await using lab = await GlusterLab.make();
 	await using mount = await mountThatForgetsNothing(lab);
 	await withOverlay(
@@ -52,7 +54,7 @@ nativeTest(['root', 'fuse', 'gluster'], 'the servers are asked no more often tha
 			const {times: done, questions} = await ask(`${mnt}/a/b`);
 			t.log('overlay', questions);
 			t.log('the private mount alone', (await ask(`${mount.directory}/c/b`)).questions);
-			// Rounded: what was asked for longer ago than 0.1 s, on a busy machine, is asked for again.
+			// Rounded, because on a busy machine results older than 0.1 s are occasionally fetched again.
 			const tooMany = Object.entries(ALLOWED).flatMap(([change, allowed]) =>
 				Object.entries(questions[change]!)
 					.map(([name, count]) => [name, Math.round(count / done)] as const)
@@ -71,7 +73,7 @@ const VALID_MS = 500;
 
 nativeTest(
 	['root', 'fuse', 'gluster'],
-	'programs that find a name expired together ask no server',
+	'concurrent lookups of an expired name cause no round trip',
 	async t => {
 		await using lab = await GlusterLab.make();
 		await using mount = await mountThatForgetsNothing(lab);
@@ -80,7 +82,7 @@ nativeTest(
 			async ({pid, ok}) => {
 				await ok('echo x >$B/f; stat $M/f; echo 1 >$B/.meta/measure_latency');
 				const lookups: number[] = [];
-				// While the overlay stands still, each reader sends a LOOKUP. Reading the profile resets it.
+				// While the overlay is stopped, each reader sends a LOOKUP. Reading the profile resets it.
 				const round = `sleep ${(1.5 * VALID_MS) / 1000}; profile=$B/.meta/graphs/active/afr/profile; cat $profile >/dev/null
 				waiting=/sys/fs/fuse/connections/$(stat -c %Ld $M)/waiting
 				kill -STOP ${pid}; trap 'kill -CONT ${pid}' EXIT
@@ -89,7 +91,7 @@ nativeTest(
 				kill -CONT ${pid}; wait; cat $profile`;
 				for (let n = 0; n < ROUNDS; n++)
 					lookups.push(Number(/\.latency\.LOOKUP = .* CNT:(\d+)/.exec(await ok(round))?.[1] ?? 0));
-				// On a busy machine the answers of one round may be too far apart to count as together.
+				// On a busy machine, the replies of a round may be too far apart to count as concurrent.
 				t.is(Math.min(...lookups), 0, lookups.join(' '));
 			},
 			{backing: mount.directory, attrTimeoutMs: VALID_MS},

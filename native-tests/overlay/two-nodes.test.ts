@@ -1,4 +1,4 @@
-/** Two overlays over one filesystem, as two nodes have it: who wins, who is locked out, whose lines stay. */
+/** Two overlays over one filesystem, as on two nodes: races, locks and concurrent appends. */
 import {type ExecutionContext} from 'ava';
 import {endBackings, overEach, overGluster, type TwoSides} from '../support/backings.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
@@ -39,7 +39,7 @@ const withTwoNodes = async (
 
 endBackings();
 
-overEach('O_EXCL, mkdir, symlink, link, rename, unlink: one winner', async (t, sides) => {
+overEach('O_EXCL, mkdir, symlink, link, rename and unlink have exactly one winner', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkOneWinner(t, [one, two], 12));
 });
 
@@ -49,24 +49,24 @@ overEach('appended lines are neither lost nor torn', async (t, sides) => {
 	);
 });
 
-overEach('flock and fcntl let one in at a time', async (t, sides) => {
+overEach('flock and fcntl locks are mutually exclusive', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) =>
 		checkExclusion(t, [one, two], sides.kind === 'local' ? 60 : 20),
 	);
 });
 
-overEach('directories that are renamed over one another take turns', async (t, sides) => {
+overEach('renaming a directory over an empty one works as a lock', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) =>
 		checkReplaced(t, [one, two], sides.kind === 'local' ? 60 : 25),
 	);
 });
 
-overEach('rm -rf of one tree by several at once says nothing', async (t, sides) => {
+overEach('concurrent rm -rf of one tree reports no error', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkTrees(t, [one, two], 10));
 });
 
-// The other node is a bare mount: an overlay would answer most of its lookups from memory.
-overGluster('a directory that the other node waits for is made without an error', async (t, {one, two}) => {
+// The other node is a bare mount, because an overlay would serve most of its lookups from memory.
+overGluster('mkdir succeeds while the other node polls for the directory', async (t, {one, two}) => {
 	await withOverlay(
 		t,
 		async ({mnt}) => checkAwaited(t, {prefix: [], directory: mnt}, {prefix: [], directory: two}, 400),
@@ -74,29 +74,32 @@ overGluster('a directory that the other node waits for is made without an error'
 	);
 });
 
-// A local directory has one node: nobody else changes it.
-overGluster('who gets a lock finds the newest under each name', async (t, sides) => {
+// GlusterFS only: a local backing has a single node, so there are no remote changes.
+overGluster('reads after taking a lock see the latest remote changes', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkNewest(t, one, two, 15));
 });
 
 overGluster(
-	'a name does not lead to a file that has left it and is known in another way',
+	'a name does not resolve to its former file, even if that is open or cached under another name',
 	async (t, sides) => {
 		await withTwoNodes(t, sides, async (one, two) => checkMisled(t, one, two, 1));
 	},
 );
 
 overGluster(
-	'a file that the other node has just renamed is not emptied under its former name',
+	'a file that the other node has just renamed is not truncated through its former name',
 	async (t, sides) => {
 		await withTwoNodes(t, sides, async (one, two) => checkBackups(t, one, two, 40));
 	},
 );
 
-overEach('two holders of a shared flock that both want it exclusively take turns', async (t, sides) => {
+overEach('two concurrent upgrades of a shared flock do not deadlock', async (t, sides) => {
 	await withTwoNodes(t, sides, async (one, two) => checkUpgrades(t, one, two));
 });
 
-overEach('locks end with their holder, waiting for them with a signal', async (t, sides) => {
-	await withTwoNodes(t, sides, async (one, two) => checkHolders(t, one, two));
-});
+overEach(
+	'locks are released when their holder dies, and a signal interrupts a lock wait',
+	async (t, sides) => {
+		await withTwoNodes(t, sides, async (one, two) => checkHolders(t, one, two));
+	},
+);

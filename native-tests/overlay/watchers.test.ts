@@ -1,4 +1,4 @@
-/** Changes that are repeated on the mount: watchers hear of them, and nothing is changed. */
+/** Replaying remote changes on the mount raises inotify events and changes nothing. */
 import {spawn} from 'node:child_process';
 import {type Act} from '../../src/inotify/events.ts';
 import {withOverlay} from '../support/overlay-under-test.ts';
@@ -6,12 +6,12 @@ import {nativeTest} from '../support/requirements.ts';
 import {waitFor} from '../support/wait-for.ts';
 import {EVENT_FORMAT, Watching} from '../support/watching.ts';
 
-/** Everything that a change would leave in the backing. */
+/** Lists everything in the backing that a real change would alter. */
 const STATE = 'cd $B; find . -printf "%p %y %m %i %s %T@ %C@\\n" | sort; find . -type f -exec md5sum {} +';
 
 nativeTest(
 	['root', 'fuse', 'inotify'],
-	'watchers get the events of repeated changes, nothing is changed',
+	'replayed changes raise inotify events and leave the backing unchanged',
 	async t => {
 		await withOverlay(t, async ({mnt, ok, tell}) => {
 			await ok(
@@ -31,13 +31,13 @@ nativeTest(
 			const watching = new Watching(() => output, mnt);
 			try {
 				await waitFor(async () => (await ok('touch $M/d/a')) === '' && watching.take().length > 0, {
-					what: 'the watcher hears',
+					what: 'the watcher receives events',
 				});
-				// What is left of that comes before this.
+				// Remaining events from the loop above arrive before this one.
 				await ok('touch $M/d/old');
 				await watching.until(['CLOSE_WRITE d/old']);
 
-				/** Another node does `script`, of which `acts` tell. */
+				/** Runs `script` in the backing as another node would, replays it, and asserts the resulting events. */
 				const expects = async (
 					script: string,
 					acts: readonly Act[],
@@ -93,7 +93,7 @@ nativeTest(
 					'CLOSE_WRITE d/tmp',
 					'MOVED_FROM d/tmp',
 					'MOVED_TO d/b',
-					// Of the file that was there before, for who watches that.
+					// For watchers of the replaced file.
 					'ATTRIB d/b',
 					'DELETE_SELF d/b',
 				]);
@@ -120,7 +120,7 @@ nativeTest(
 	},
 );
 
-/** Acts of each kind on the name, or on names in it. */
+/** Returns one replay event of each kind for a path. */
 const actsOn = (path: string): readonly Act[] => [
 	...(['written', 'modified', 'attributes'] as const).map(kind => ({kind, path})),
 	...[true, false].flatMap((isDirectory): readonly Act[] => [
@@ -132,7 +132,7 @@ const actsOn = (path: string): readonly Act[] => [
 
 nativeTest(
 	['root', 'fuse'],
-	'changes are not repeated on other filesystems, which mounts and links lead to',
+	'replay does not follow mounts or symbolic links into other filesystems',
 	async t => {
 		await withOverlay(t, async ({ok, tell}) => {
 			const state = async (): Promise<string> =>
@@ -159,15 +159,19 @@ nativeTest(
 	},
 );
 
-nativeTest(['root', 'fuse'], 'who works in a directory already when it is told stays in it', async t => {
-	await withOverlay(t, async ({ok, tell}) => {
-		const pid = await ok('mkdir $B/new; cd $M/new; sleep 60 >/dev/null 2>&1 & echo $!');
-		try {
-			await ok(`until [ "$(readlink /proc/${pid}/cwd)" = $M/new ]; do sleep 0.1; done`);
-			t.is(await tell({do: 'repeat', acts: [{kind: 'appear', path: 'new', isDirectory: true}]}), null);
-			t.regex(await ok(`readlink /proc/${pid}/cwd`), /\/new$/);
-		} finally {
-			await ok(`kill ${pid}`);
-		}
-	});
-});
+nativeTest(
+	['root', 'fuse'],
+	'replaying a mkdir does not disturb a process whose working directory it is',
+	async t => {
+		await withOverlay(t, async ({ok, tell}) => {
+			const pid = await ok('mkdir $B/new; cd $M/new; sleep 60 >/dev/null 2>&1 & echo $!');
+			try {
+				await ok(`until [ "$(readlink /proc/${pid}/cwd)" = $M/new ]; do sleep 0.1; done`);
+				t.is(await tell({do: 'repeat', acts: [{kind: 'appear', path: 'new', isDirectory: true}]}), null);
+				t.regex(await ok(`readlink /proc/${pid}/cwd`), /\/new$/);
+			} finally {
+				await ok(`kill ${pid}`);
+			}
+		});
+	},
+);

@@ -1,4 +1,4 @@
-/** A client whose names lead to the wrong servers must not take one brick for another. */
+/** A client whose host names resolve to the wrong servers must not mistake one brick for another. */
 import {Cluster, config, ROOT, statusOf, untilSentinel} from '../support/cluster.ts';
 import {type Host} from '../support/lab-host.ts';
 import {LAB, nativeTest} from '../support/requirements.ts';

@@ -1,4 +1,7 @@
-/** Joining on real nodes: a peer gets nothing before it, tokens are checked, and nothing readable crosses the network. */
+/**
+ * Joining on real nodes: a peer gets no data before it joins, tokens are verified, and no clear text crosses the
+ * network.
+ */
 import {readFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {Cluster, config, ROOT, SENTINELS, untilSentinel} from '../support/cluster.ts';
@@ -106,7 +109,7 @@ nativeTest(NEEDS, 'a mistyped, expired or foreign token gives a clear error and 
 	await refuses(h3, token, /token is for another cluster/);
 	t.is(await h3.readFile(`${ROOT}/own`), 'of h3\n');
 
-	// The issuer calls the peer back, so a token alone does not let anybody take that peer's place.
+	// The issuer connects back to the peer, so a token alone is not enough to impersonate it.
 	await h1.shell(`sed -i 's/ h2$/ was-h2/; s/ h3$/ h2/' /etc/hosts`);
 	await refuses(h2, token, /does not hold the key that asks to join/);
 	await h1.shell(`sed -i 's/ h2$/ h3/; s/ was-h2$/ h2/' /etc/hosts`);

@@ -26,7 +26,7 @@ const undisturbed = async (t: ExecutionContext, host: Host, action: () => Promis
 		timeoutMs: WRITER_LIMIT_MS,
 	});
 	try {
-		await waitFor(async () => host.exists(`${ROOT}/log-${name}`), {what: 'the writer has begun'});
+		await waitFor(async () => host.exists(`${ROOT}/log-${name}`), {what: 'the writer has started'});
 		await action();
 	} finally {
 		await host.writeFile(`/run/stop-${name}`, '');
@@ -44,7 +44,7 @@ const undisturbed = async (t: ExecutionContext, host: Host, action: () => Promis
 const untilRevoked = async (host: Host, cause: string): Promise<void> => {
 	const pattern = new RegExp(`^not-joined\\t.*revoked at .*\\(${cause}\\).*hfs_config join TOKEN`, 'm');
 	await waitFor(async () => pattern.test(await host.readFile(`${SENTINELS}/reason`)), {
-		what: `${host.name} says that it was ${cause}`,
+		what: `${host.name} reports that it was ${cause}`,
 	});
 };
 

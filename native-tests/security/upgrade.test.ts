@@ -85,7 +85,7 @@ const untilMirrored = async (host: Host, text: string): Promise<void> => {
 	);
 };
 
-/** The name of a content in the history: the first digits of its SHA-256. */
+/** Returns the history's ID for a content: the first digits of its SHA-256. */
 const versionOf = (content: string): string =>
 	createHash('sha256').update(content).digest('hex').slice(0, 12);
 
@@ -115,7 +115,7 @@ const upgrade = async (host: Host): Promise<{printed: string; reloaded: boolean}
 	await unpack(host, repositoryPath);
 	const printed = await postinst(host);
 	await waitFor(() => !glusterPids(host).some(each => clearText.includes(each)), {
-		what: `the GlusterFS processes of version 0.2 end on ${host.name}`,
+		what: `the GlusterFS processes of version 0.2 have exited on ${host.name}`,
 	});
 	return {printed, reloaded: (await daemonPid(host)) === pid};
 };
@@ -172,7 +172,7 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 	await assertReadOnly(t, h3);
 	// Version 0.2 refuses a reload without a quorum. postinst would retry for a minute, and then restart it like this.
 	h3.signal(Number(await daemonPid(h3)), 'SIGTERM');
-	await waitFor(() => h3.processes('/usr/lib/hekafs/').length === 0, {what: 'hekafsd ends on h3'});
+	await waitFor(() => h3.processes('/usr/lib/hekafs/').length === 0, {what: 'hekafsd has exited on h3'});
 	t.deepEqual(glusterPids(h3), []);
 	await unpack(h3, repositoryPath);
 	await sh(h3, 'hekafsd --daemonize');

@@ -1,4 +1,7 @@
-/** Hosts as an admin finds them: glusterd runs, the commands are in PATH, a home directory; nothing else has been done. */
+/**
+ * Lab hosts in the state in which an admin starts: glusterd runs, the HekaFS commands are in PATH, and nothing is
+ * configured.
+ */
 import {mkdir, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {type Host} from './lab-host.ts';
@@ -6,23 +9,28 @@ import {Lab} from './lab.ts';
 import {hekafsdPath, hfsConfigPath, repositoryPath} from './programs.ts';
 import {type CommandResult} from './run-command.ts';
 
-/** Below /srv, which is the host's own; /usr and /root are the machine's. */
+/** Under /srv, which is private to each host. /usr and /root are shared with the machine. */
 const BIN = '/srv/bin';
 const HOME = '/srv/home';
 const COMMAND_TIMEOUT_MS = 120_000;
 
+/** A root shell on one host. */
 export interface Admin {
 	readonly host: Host;
-	/** Runs a line in bash, as root types it. */
+	/** Runs a command line in bash as root. */
 	bash(line: string): Promise<CommandResult>;
 }
 
+/** A lab with a root shell on each host. Disposal destroys the lab. */
 export interface Admins extends AsyncDisposable {
 	readonly lab: Lab;
 	on(name: string): Admin;
 }
 
-/** Puts the commands into PATH for whoever works on a host as root; once a host. */
+/**
+ * Installs wrappers for `hekafsd` and `hfs_config` on a host and returns a root shell that finds them. Call once per
+ * host.
+ */
 export const adminOf = async (host: Host): Promise<Admin> => {
 	const own = (path: string): string => join(host.directory, path);
 	await mkdir(own(BIN));
@@ -38,7 +46,7 @@ export const adminOf = async (host: Host): Promise<Admin> => {
 	};
 };
 
-/** Hosts h1 … hN with a glusterd each that know nothing of each other. */
+/** Starts hosts h1 to hN, each with a glusterd that has no peers. */
 export const newAdmins = async (count: number): Promise<Admins> => {
 	const lab = await Lab.up(count);
 	const [...hosts] = lab.hosts;

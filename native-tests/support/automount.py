@@ -1,7 +1,7 @@
-"""Stands in for systemd's automount units: automount.py DIRECTORY COMMAND...
+"""Emulates a systemd automount unit: automount.py DIRECTORY COMMAND...
 
-Mounts an autofs trap on DIRECTORY, prints "waiting", and at the first use runs COMMAND in its own process group, as systemd runs
-mount(8). Layout of struct autofs_v5_packet and numbers of the ioctls: linux/auto_fs.h. Ends when its input ends or it is killed.
+Mounts an autofs trap on DIRECTORY and prints "waiting". On the first access it runs COMMAND in its own process group, as systemd
+runs mount(8). See linux/auto_fs.h for struct autofs_v5_packet and the ioctl numbers. Runs until the pipe closes or it is killed.
 """
 import ctypes
 import fcntl

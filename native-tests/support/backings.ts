@@ -1,4 +1,4 @@
-/** The filesystems that the behaviour tests run over, each seen from two nodes: a local directory and GlusterFS. */
+/** Runs overlay tests over both kinds of backing, a local directory and GlusterFS, each as seen from two nodes. */
 import {randomUUID} from 'node:crypto';
 import {chmodSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
@@ -18,19 +18,22 @@ import {nativeTest} from './requirements.ts';
 const BRICKS = 3;
 const LOOPBACK = '127.0.0.1';
 
-/** One empty directory as two nodes see it: the same path twice when it is local. */
+/** The paths of one empty directory on two nodes. With a local backing they are equal. */
 export interface TwoSides {
 	readonly kind: 'local' | 'GlusterFS';
 	readonly one: string;
 	readonly two: string;
 }
 
-/** Three bricks and two mounts on this machine, made by the first test that wants them. */
+/** Three bricks and two mounts on this machine, started by the first test that needs them. */
 let running:
 	Promise<{readonly lab: GlusterLab; readonly mounts: readonly [ClientMount, ClientMount]}> | undefined;
 let directories = 0;
 
-/** With the volfiles of hekafsd: the overlay relies on what they add to GlusterFS' defaults, such as features/sdfs (ADR-0051). */
+/**
+ * Uses hekafsd's own volfiles, because the overlay relies on their non-default translators such as features/sdfs
+ * (ADR-0051).
+ */
 const startGluster = async (): NonNullable<typeof running> => {
 	const lab = await GlusterLab.make();
 	try {
@@ -52,7 +55,7 @@ const startGluster = async (): NonNullable<typeof running> => {
 		const mount = async (): Promise<ClientMount> =>
 			mountGeneration({...lab.mountOptions(BRICKS), volfile: clientVolfile({set, tls})});
 		const mounts = [await mount(), await mount()] as const;
-		// Other users than root take part.
+		// Tests also run as unprivileged users.
 		for (const below of ['', 'run', 'run/gen']) chmodSync(join(lab.directory, below), 0o755);
 		return {lab, mounts};
 	} catch (error) {
@@ -61,9 +64,12 @@ const startGluster = async (): NonNullable<typeof running> => {
 	}
 };
 
-/** To be called once by each test file that uses `overEach`. */
+/**
+ * Registers the hook that stops GlusterFS. Call once in each test file that uses `testOverEachBacking` or
+ * `testOverGluster`.
+ */
 export const endBackings = (): void => {
-	test.after.always('GlusterFS ends', async () => {
+	test.after.always('stop GlusterFS', async () => {
 		if (running === undefined) return;
 		const {lab, mounts} = await running;
 		for (const mount of mounts) await mount.unmount();
@@ -75,7 +81,8 @@ const onGluster = async (body: (sides: TwoSides) => Promise<void>): Promise<void
 	const {mounts} = await (running ??= startGluster());
 	const name = `t${++directories}`;
 	const [one, two] = mounts.map(mount => join(mount.directory, name)) as [string, string];
-	// The machinery's directory is in every filesystem of ours. From a child: this process must not hang on a mount. The other mount may not know the name for a second.
+	// Every HekaFS volume has a .hekafs directory. A child process creates it, so that this process cannot hang on a
+	// mount. The second mount may cache a negative dentry for a second.
 	await runOrThrow([], ['sh', '-c', `mkdir -p ${one}/.hekafs && until test -d ${two}; do sleep 0.1; done`]);
 	await body({kind: 'GlusterFS', one, two});
 	await runOrThrow([], ['rm', '-rf', one]);

@@ -1,7 +1,11 @@
-/** Touches a mount from child processes with a time-out: a process must never touch a mount that it serves itself. */
+/**
+ * Runs child processes with a timeout. Tests access mounts through them, because a process must never access a mount
+ * that it serves.
+ */
 import {spawn, type ChildProcess} from 'node:child_process';
 import {PATIENCE_MS} from './wait-for.ts';
 
+/** Outcome of a child process. Its output is decoded as Latin-1; `code` is null if a signal ended it. */
 export interface ChildResult {
 	readonly code: number | null;
 	readonly stdout: string;
@@ -15,7 +19,7 @@ export interface RunningChild {
 	readonly result: Promise<ChildResult>;
 }
 
-/** Starts a program; it is killed after `timeoutMs`. */
+/** Starts a child process, which is killed with SIGKILL after `timeoutMs`. */
 export const start = (program: string, args: readonly string[], timeoutMs = PATIENCE_MS): RunningChild => {
 	const began = performance.now();
 	const child = spawn(program, args, {stdio: ['ignore', 'pipe', 'pipe']});
@@ -33,18 +37,24 @@ export const start = (program: string, args: readonly string[], timeoutMs = PATI
 		child.on('exit', code => {
 			clearTimeout(timer);
 			const ms = performance.now() - began;
-			// Not `close`, which a grandchild could hold back. All output is in the pipes by now, and is read in the next turn of the event
-			// loop at the latest: in this one the exit may have been noticed together with that of another child, after the pipes.
+			// Waits for `exit` because a grandchild could delay `close`. The output is already in the pipes, but may only be
+			// read in the next event loop iteration: this exit may have been reaped together with another child's, after the
+			// pipes were polled.
 			setImmediate(() => setImmediate(() => resolve({code, stdout, stderr, ms, timedOut})));
 		});
 	});
 	return {child, result};
 };
 
+/** Runs a child process to completion. A nonzero exit code is reported in the result, not thrown. */
 export const run = (program: string, args: readonly string[], timeoutMs?: number): Promise<ChildResult> =>
 	start(program, args, timeoutMs).result;
 
-/** Polls until the condition holds. Unlike in `waitFor`, an exception of the condition ends the wait. @throws when it does not in time */
+/**
+ * Polls until the condition holds. Unlike `waitFor`, it propagates an exception from the condition at once.
+ * @param what Description of the condition, for the error message.
+ * @throws Error after `DEFAULT_TIMEOUT_MS`.
+ */
 export const eventually = async (
 	what: string,
 	condition: () => boolean | Promise<boolean>,
@@ -53,5 +63,5 @@ export const eventually = async (
 		if (await condition()) return;
 		await new Promise(resolve => setTimeout(resolve, 10));
 	}
-	throw new Error(`not within ${PATIENCE_MS} ms: ${what}`);
+	throw new Error(`timed out after ${PATIENCE_MS} ms waiting until: ${what}`);
 };

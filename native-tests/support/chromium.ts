@@ -1,4 +1,4 @@
-/** A real headless Chromium of the machine, with a profile of its own that is gone afterwards. */
+/** Runs the machine's Chromium in headless mode with a temporary profile. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -7,7 +7,7 @@ import {PATIENCE_MS} from './wait-for.ts';
 
 const CHROMIUM = '/usr/bin/chromium';
 
-/** Nothing of its own goes to the network, and nothing is left running when it ends. */
+/** Disables background network traffic and helper processes that would outlive the browser. */
 const FLAGS = [
 	'--no-sandbox',
 	'--disable-gpu',
@@ -19,14 +19,15 @@ const FLAGS = [
 	'--disable-crash-reporter',
 ];
 
-/** What a page did that it must not do. */
+/** An open page, with the errors and request URLs recorded since it was opened. */
 export interface Watched {
 	readonly page: Page;
-	/** Messages of the console with severity error or warning, and errors that nobody caught. */
+	/** Console errors and warnings, and uncaught exceptions. */
 	readonly problems: readonly string[];
 	readonly requests: readonly string[];
 }
 
+/** A running browser. Disposal closes it and deletes its profile. */
 export class Chromium implements AsyncDisposable {
 	readonly #directory: string;
 	readonly #context: BrowserContext;
@@ -36,7 +37,11 @@ export class Chromium implements AsyncDisposable {
 		this.#context = context;
 	}
 
-	/** @param enter what puts a command into a network, such as `nsenter -t PID -n --`; empty: this one's */
+	/**
+	 * Launches the browser.
+	 * @param enter Command prefix that enters a network namespace, such as `nsenter -t PID -n --`. Empty for the current
+	 *   one.
+	 */
 	static async start(enter: readonly string[] = []): Promise<Chromium> {
 		const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-chromium-'));
 		const program = path.join(directory, 'start');
@@ -55,6 +60,7 @@ export class Chromium implements AsyncDisposable {
 		}
 	}
 
+	/** Loads a URL in a new page. The viewport size is in CSS pixels. */
 	async open(url: string, width: number, height = 800): Promise<Watched> {
 		const page = await this.#context.newPage();
 		const problems: string[] = [];

@@ -1,4 +1,4 @@
-/** A cluster of hosts with real glusterds and hekafsds, and what tests want to know of it. */
+/** A lab cluster with real glusterd and hekafsd processes, and helpers to query its state. */
 import {existsSync} from 'node:fs';
 import {mkdtemp, rename} from 'node:fs/promises';
 import {join} from 'node:path';
@@ -14,12 +14,12 @@ import {PATIENCE_MS, waitFor} from './wait-for.ts';
 export const ROOT = '/etc/hekafs';
 export const SENTINELS = `${ROOT}/.hekafs`;
 
-/** What `hfs_config status --json` says, as far as tests look at it. */
+/** The fields of `hfs_config status --json` that tests use. */
 export interface Status {
 	readonly node: {readonly uuid: string};
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly serving: boolean;
-	/** Of the other nodes. */
+	/** The other members; excludes this node. */
 	readonly members: readonly unknown[];
 	readonly set: {
 		readonly epoch: number;
@@ -36,7 +36,11 @@ export interface Status {
 	readonly reasons: ReadonlyArray<{readonly code: string; readonly text: string; readonly remedy: string}>;
 }
 
-/** Asks as `hfs_config status` does, but from this process: tests ask often, and that program takes 0.2 s of a processor to start. */
+/**
+ * Fetches a host's status report over its control socket. Tests poll often, and starting `hfs_config` costs 0.2 s of
+ * CPU time.
+ * @throws Error if hekafsd does not respond or the report is invalid.
+ */
 export const statusOf = async ({namespaces}: Host): Promise<Status> => {
 	const socketPath = `/proc/${namespaces.initPid}/root/run/hekafs/control.sock`;
 	const read = parseReport(Buffer.from(await queryControl('/v1/status', {socketPath})));
@@ -44,14 +48,17 @@ export const statusOf = async ({namespaces}: Host): Promise<Status> => {
 	return read.report;
 };
 
-/** Waits until a sentinel exists (or not), as a health check would see it. */
+/**
+ * Waits until a sentinel file exists, or no longer exists, as seen by a health check.
+ * @throws Error with the content of `.hekafs/reason` on timeout.
+ */
 export const untilSentinel = async (
 	host: Host,
 	name: string,
 	exists: boolean,
 	deadlineMs = PATIENCE_MS,
 ): Promise<void> => {
-	// One shell that looks, not one for each look: those would keep a busy machine busy.
+	// Polls inside one shell. A new process for each poll would add load to a busy machine.
 	const look = `${exists ? 'until' : 'while'} [ -e "$1" ]; do sleep 0.1; done`;
 	const {exitCode} = await host.exec(['sh', '-c', look, 'sh', `${SENTINELS}/${name}`], {
 		timeoutMs: deadlineMs,
@@ -59,11 +66,14 @@ export const untilSentinel = async (
 	if (exitCode === 0) return;
 	const {stdout} = await host.exec(['cat', `${SENTINELS}/reason`]);
 	throw new Error(
-		`not within ${deadlineMs} ms: ${name} ${exists ? 'exists' : 'is gone'} on ${host.name}; reason: ${stdout}`,
+		`timed out after ${deadlineMs} ms waiting until: ${name} ${exists ? 'exists' : 'is gone'} on ${host.name}; reason: ${stdout}`,
 	);
 };
 
-/** Runs hfs_config, which must succeed. @returns its output */
+/**
+ * Runs `hfs_config` on a host and returns its standard output.
+ * @throws Error with the output if the exit code is not 0.
+ */
 export const config = async (host: Host, ...args: readonly string[]): Promise<string> => {
 	const result = await host.hfs(args);
 	if (result.exitCode !== 0)
@@ -73,7 +83,7 @@ export const config = async (host: Host, ...args: readonly string[]): Promise<st
 	return result.stdout;
 };
 
-/** Joins hosts to the cluster of `member` with one token, as an admin would. Each must be a peer of its glusterd. */
+/** Joins hosts to the cluster of `member` with one token. Each host must be a glusterd peer of `member`. */
 export const joinAll = async (member: Host, hosts: readonly Host[]): Promise<void> => {
 	if (hosts.length === 0) return;
 	const token = (await config(member, 'token')).trim();
@@ -81,8 +91,8 @@ export const joinAll = async (member: Host, hosts: readonly Host[]): Promise<voi
 };
 
 /**
- * Has the writers (writer.ts) of these hosts work without rest during the action, so that it meets operations under way. Afterwards they
- * rest: at full speed they keep two processors busy, and all that the test waits for takes twice as long.
+ * Runs the writers (writer.ts) on these hosts at full speed during the action, so that it overlaps with operations in
+ * flight. Afterwards they are throttled: at full speed they saturate two CPUs, which doubles every wait in the test.
  */
 export const hurrying = async (hosts: readonly Host[], action: () => Promise<unknown>): Promise<void> => {
 	await Promise.all(hosts.map(async host => host.run(['rm', '-f', '/run/rest-writing'])));
@@ -90,7 +100,10 @@ export const hurrying = async (hosts: readonly Host[], action: () => Promise<unk
 	await Promise.all(hosts.map(async host => host.writeFile('/run/rest-writing', '')));
 };
 
-/** Names, types, modes, owners, links and content of everything on a host's brick, as one text. */
+/**
+ * Lists the name, type, mode, owner, link target and checksum of every file on a host's brick, for comparison with
+ * other bricks.
+ */
 export const brickContent = async (host: Host): Promise<string> =>
 	host.shell(
 		`cd /var/lib/hekafs/bricks/*/.hekafs/.. && find . \\( -name .glusterfs -o -name '.glusterfs-anonymous-inode-*' \\) -prune -o ` +
@@ -98,7 +111,7 @@ export const brickContent = async (host: Host): Promise<string> =>
 	);
 
 const LINES_SHOWN = 20;
-/** The first lines that only one of two texts has. */
+/** Returns the first lines that occur in only one of two texts. */
 const difference = (one: string, other: string): string => {
 	const without = (lines: string, others: string, mark: string): string[] => {
 		const known = new Set(others.split('\n'));
@@ -108,7 +121,7 @@ const difference = (one: string, other: string): string => {
 };
 
 export interface ClusterOptions {
-	/** Environment of each hekafsd. */
+	/** Extra environment variables for each hekafsd. */
 	readonly env?: Readonly<Record<string, string>>;
 	/** As in `LabOptions`; default true. */
 	readonly glusterd?: LabOptions['glusterd'];
@@ -116,21 +129,25 @@ export interface ClusterOptions {
 	readonly beforeStart?: (host: Host) => Promise<void>;
 }
 
-/** A hundred starts at once keep two processors busy for longer than a start may take. */
+/** Starting a hundred daemons at once on two CPUs would exceed the startup timeout. */
 const STARTS_AT_ONCE = 10;
 
-/** Where run-tests has the disks of three servers kept for all test files: to start from copies takes half the time of a founding. */
+/**
+ * Directory in which run-tests caches the state of three bootstrapped servers. Restoring it takes half as long as a
+ * bootstrap.
+ */
 const FOUNDED = process.env['HEKAFS_TEST_FOUNDED'];
 
-/** Copies what glusterd and hekafsd remember of a host, with attributes and hard links. */
+/** Copies the persistent state of glusterd and hekafsd, preserving xattrs and hard links. */
 const copyState = async (from: string, to: string): Promise<void> => {
 	await runOrThrow([], ['sh', '-c', 'mkdir -p "$2/var" && cp -a "$1/var/lib" "$2/var"', 'sh', from, to]);
 };
 
+/** A lab with one hekafsd per host. Disposal destroys the lab. */
 export class Cluster implements AsyncDisposable {
 	readonly lab: Lab;
 	readonly #o: ClusterOptions;
-	/** All that were started, by host; the last one is the one that runs. */
+	/** Every daemon started so far, by host name. The last one is the current one. */
 	readonly #daemons = new Map<string, HostProcess[]>();
 
 	private constructor(lab: Lab, options: ClusterOptions) {
@@ -138,7 +155,7 @@ export class Cluster implements AsyncDisposable {
 		this.#o = options;
 	}
 
-	/** Hosts h1 … hN with glusterd in one pool and a hekafsd each; nothing is served yet. */
+	/** Starts hosts h1 to hN in one glusterd pool, each with a hekafsd. No filesystem exists yet. */
 	static async up(count: number, options: ClusterOptions = {}): Promise<Cluster> {
 		return Cluster.#on(await Lab.up(count, {glusterd: options.glusterd ?? true}), options);
 	}
@@ -157,9 +174,13 @@ export class Cluster implements AsyncDisposable {
 		return cluster;
 	}
 
-	/** A healthy, initialised filesystem on `servers` of the hosts. */
+	/**
+	 * Starts a cluster with a healthy, initialized filesystem.
+	 * @param count Number of hosts.
+	 * @param servers How many of them, counting from h1, are config servers.
+	 */
 	static async serving(count: number, servers = count, options: ClusterOptions = {}): Promise<Cluster> {
-		// `beforeStart` may give the hosts other disks.
+		// `beforeStart` may mount other disks, which would hide the restored state.
 		if (
 			FOUNDED === undefined ||
 			count !== 3 ||
@@ -182,7 +203,7 @@ export class Cluster implements AsyncDisposable {
 		});
 	}
 
-	/** Founds three servers, stops them, and keeps what they remember in that directory. */
+	/** Bootstraps three servers, stops them and saves their state in the directory. */
 	static async #keepFounded(directory: string): Promise<void> {
 		await using cluster = await Cluster.#found(3, 3, {});
 		const {hosts} = cluster.lab;
@@ -190,15 +211,15 @@ export class Cluster implements AsyncDisposable {
 		const fresh = await mkdtemp(`${directory}-`);
 		for (const host of hosts) await copyState(host.directory, join(fresh, host.name));
 		await rename(fresh, directory).catch((error: unknown) => {
-			// Another test file may have been faster.
+			// Another test file may have saved the state first.
 			if (!existsSync(directory)) throw error;
 		});
 	}
 
-	/** Ends the cluster when it does not get healthy. @param first is done before */
-	async #whenHealthy(first?: () => Promise<void>): Promise<this> {
+	/** Runs `setUp`, then waits until every node is healthy. Destroys the cluster on failure. */
+	async #whenHealthy(setUp?: () => Promise<void>): Promise<this> {
 		try {
-			await first?.();
+			await setUp?.();
 			for (const host of this.lab.hosts) await untilSentinel(host, 'healthy', true);
 		} catch (error) {
 			await this[Symbol.asyncDispose]();
@@ -209,33 +230,39 @@ export class Cluster implements AsyncDisposable {
 
 	/** Makes h1 the first config server, and joins all other hosts as clients. */
 	async bootstrap(): Promise<void> {
-		// On a busy machine, a peer that has just started may miss the deadline for its answer, and plain `serve` would refuse.
+		// On a busy machine a peer that has just started may not respond in time, and plain `serve` would then refuse.
 		await config(this.host(1), 'serve', '--found');
 		await joinAll(this.host(1), this.lab.hosts.slice(1));
 	}
 
+	/** Returns a host by the number in its name, starting at 1. */
 	host(number: number): Host {
 		return this.lab.host(number);
 	}
 
+	/** Starts hekafsd on a host with debug logging and waits until it has mounted. */
 	async start(host: Host): Promise<void> {
 		await this.#o.beforeStart?.(host);
 		const daemon = await host.startHekafsd({env: {DEBUG: 'hekafs:*', ...this.#o.env}});
 		this.#daemons.set(host.name, [...(this.#daemons.get(host.name) ?? []), daemon]);
 	}
 
+	/**
+	 * Returns the hekafsd that was last started on a host. It may have exited.
+	 * @throws Error if none was started.
+	 */
 	daemon(host: Host): HostProcess {
 		const daemon = this.#daemons.get(host.name)?.at(-1);
 		if (daemon === undefined) throw new Error(`no hekafsd was started on ${host.name}`);
 		return daemon;
 	}
 
-	/** What all hekafsds of a host have said. */
+	/** Returns the combined output of every hekafsd that was started on a host. */
 	outputOf(host: Host): string {
 		return (this.#daemons.get(host.name) ?? []).map(daemon => daemon.output()).join('');
 	}
 
-	/** All bricks hold the same, and nothing waits for a heal. */
+	/** Waits until the bricks of these hosts have identical content. */
 	async untilIdentical(hosts: readonly Host[], deadlineMs = PATIENCE_MS): Promise<void> {
 		await waitFor(
 			async () => {
@@ -249,7 +276,7 @@ export class Cluster implements AsyncDisposable {
 		);
 	}
 
-	/** All nodes are healthy, and all of them have a brick with the same in it. */
+	/** Waits until all nodes are healthy and their bricks are identical. Every node must be a config server. */
 	async untilWhole(): Promise<void> {
 		for (const host of this.lab.hosts) await untilSentinel(host, 'healthy', true);
 		await this.untilIdentical(this.lab.hosts);

@@ -1,10 +1,10 @@
-"""What a node is told, and sees afterwards, when another node has changed a name since it looked there last.
+"""Checks what system calls return on a node that has cached a name which another node has since changed.
 
 contradictions.py DIRECTORY OTHER PLAIN
-    Looks at a name in DIRECTORY, changes it through OTHER, another node's way to the same directory, does something with it in DIRECTORY at
-    once, and looks again. The same is done in PLAIN, a local directory, where nothing is remembered. Prints the differences as
-    {"was > is: what was done": [[errno, what is there then] in PLAIN, the same in DIRECTORY]}, and how many cases there were.
-    Then it opens directories, has them removed through OTHER, and does something in them when the node has noticed that.
+    Looks up a name in DIRECTORY, changes it through OTHER (the same directory on another node), immediately operates on it in
+    DIRECTORY, and looks it up again. Repeats this in PLAIN, a local directory that serves as the reference. Prints the number of
+    cases and the differences, as {"old > new: operation": [[errno, resulting file type] in PLAIN, the same in DIRECTORY]}.
+    It also operates in open directories that were removed through OTHER, once the node has noticed the removal.
 """
 import errno, json, os, shutil, signal, stat, sys, time
 
@@ -24,8 +24,8 @@ def moved_to(name):
     return lambda path: os.rename(f'{os.path.dirname(path)}/{name}', path)
 
 
-# The servers decide, whatever the node remembers.
-MAKING = {
+# Operations that create the name. The servers decide the result, whatever the node has cached.
+CREATING = {
     'mkdir': os.mkdir,
     'makedirs': lambda path: os.makedirs(path, exist_ok=True),
     'mknod': os.mkfifo,
@@ -35,9 +35,10 @@ MAKING = {
     'rename a file to it': moved_to('file'),
     'rename a directory to it': moved_to('directory'),
 }
-# What they need beside the name: something of that kind, which has the kind for a name.
+# The source that an operation needs. It is created under the name of its file type.
 NEEDS = {'link': 'file', 'rename a file to it': 'file', 'rename a directory to it': 'directory'}
-# For a second the kernel decides by what it remembers to be a file or a directory, as on every GlusterFS mount: not all go with all.
+# As on any GlusterFS mount, the kernel trusts a cached file type for a second, so each operation lists the types it
+# is tested on.
 USING = {
     'unlink': (os.unlink, ('file',)),
     'rmdir': (os.rmdir, ('directory',)),
@@ -52,7 +53,7 @@ USING = {
 }
 
 
-# In a directory that is open and was removed: what rm -r, find, ls -R, cp -r, chmod -R do there.
+# What rm -r, find, ls -R, cp -r and chmod -R do in an open directory that has been removed.
 IN_REMOVED = {
     'fstat': os.fstat,
     'list': os.listdir,
@@ -78,7 +79,7 @@ def kind_of(path):
 
 
 def outcome(directory, other, was, now, act, needed):
-    """In a directory of its own, which `other` has made a moment ago."""
+    """Runs one case in a new directory, which is created through `other`."""
     path = f'{directory}/name'
     os.mkdir(other)
     KINDS[needed][0](f'{other}/{needed}')
@@ -88,10 +89,10 @@ def outcome(directory, other, was, now, act, needed):
     KINDS[now][0](f'{other}/name')
     try:
         act(path)
-        said = 'done'
+        result = 'done'
     except OSError as error:
-        said = name_of(error)
-    return [said, kind_of(path)]
+        result = name_of(error)
+    return [result, kind_of(path)]
 
 
 def outcome_in_removed(directory, other, act):
@@ -120,7 +121,7 @@ def main():
         for was in ('nothing', 'file', 'directory')
         for now in KINDS
         for name, act in [
-            *MAKING.items(),
+            *CREATING.items(),
             *((name, act) for name, (act, kinds) in USING.items() if was == 'nothing' or was in kinds),
         ]
     ]
@@ -129,7 +130,8 @@ def main():
         needed = NEEDS.get(name, 'nothing')
         right = outcome(f'{plain}/{n}', f'{plain}/{n}', was, now, act, needed)
         found = outcome(f'{directory}/{n}', f'{other}/{n}', was, now, act, needed)
-        # The path has changed under who walked it: true, and what any GlusterFS mount may say where there is an error anyway.
+        # ESTALE means that the path changed during the walk. Any GlusterFS mount may return it for a call
+        # that fails anyway.
         if found[0] == 'ESTALE' and right[0] != 'done':
             found[0] = right[0]
         if found != right:

@@ -1,14 +1,15 @@
 /**
- * A program that makes and removes files below a directory until it is killed, and keeps a ledger elsewhere:
- * `node crash-writer.js DIRECTORY LEDGER STOPFILE`. The ledger has a line before and after each operation: `try make 7`,
- * `did make 7`, `try remove 2`, … What was tried and not done may or may not have happened.
+ * Creates and removes files in a directory and logs each operation to a ledger: `node crash-writer.js DIRECTORY LEDGER
+ * STOPFILE`.
+ * The ledger has one line before and one after each operation: `try make 7`, `did make 7`, `try remove 2`. An
+ * operation with `try` but no `did` may or may not have taken effect.
  */
 import fs from 'node:fs';
 import path from 'node:path';
 
-/** How long a file lives, counted in files. */
+/** A file is removed after this many newer files have been created. */
 const KEPT = 5;
-/** Three nodes share the machine's processors, and what a change needs is slow when writers take them all. */
+/** Three nodes share the machine's CPUs, and unthrottled writers would slow down the reconfiguration. */
 const PAUSE_MS = 300;
 const LIMIT_MS = 300_000;
 
@@ -28,7 +29,7 @@ const run = (directory: string, ledger: string, stopFile: string): void => {
 	for (let n = 1; !fs.existsSync(stopFile) && performance.now() - start < LIMIT_MS; n++) {
 		const file = (number: number): string => path.join(directory, String(number));
 		attempt(`make ${n}`, () => fs.writeFileSync(file(n), `content ${n}\n`, {flag: 'wx'}));
-		// Every other file stays for good.
+		// Every second file is never removed.
 		if (n > KEPT && n % 2 === 0) attempt(`remove ${n - KEPT}`, () => fs.unlinkSync(file(n - KEPT)));
 		Atomics.wait(sleeping, 0, 0, PAUSE_MS);
 	}

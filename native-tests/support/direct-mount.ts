@@ -1,4 +1,4 @@
-/** A GlusterFS mount made by hand, which reaches the bricks without any check by the hekafsd of its host. */
+/** Mounts GlusterFS by hand, which reaches the bricks while bypassing every check in the host's hekafsd. */
 import {config} from './cluster.ts';
 import {type Host} from './lab-host.ts';
 import {waitFor} from './wait-for.ts';
@@ -42,9 +42,13 @@ export const mountDirectly = async (
 	};
 };
 
+/** Reads a host's key file, in PEM format. */
 export const keyOf = async (host: Host): Promise<string> => host.readFile('/var/lib/hekafs/node.pem');
 
-/** The HTTP status with which the hekafsd of `server` answers a status request between nodes, sent with the given PEM text. */
+/**
+ * Sends a peer status request from `host` to the hekafsd of `server`, authenticated with the PEM text `key`. Returns
+ * the HTTP status code.
+ */
 export const peerStatusCode = async (host: Host, server: Host, key: string): Promise<string> => {
 	await host.writeFile('/run/client.pem', key);
 	const url = `https://${server.name}:8080/v1/peer/status`;

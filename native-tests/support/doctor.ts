@@ -5,6 +5,10 @@ import {type Host} from './lab-host.ts';
 /** Longer than the doctor's own limit of 90 s. */
 const TIMEOUT_MS = 150_000;
 
+/**
+ * Runs `hfs_config doctor --json` on a host and returns the parsed diagnosis.
+ * @throws Error if the command prints nothing.
+ */
 export const diagnoseOn = async (host: Host): Promise<Omit<Diagnosis, 'passed'>> => {
 	const {stdout, stderr} = await host.hfs(['doctor', '--json'], {timeoutMs: TIMEOUT_MS});
 	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);

@@ -1,4 +1,6 @@
-/** The commands that a document shows, as data: tests run what the document says, so that it can't be wrong. */
+/**
+ * Extracts the commands and their expected output from Markdown documents, so that tests can verify the documentation.
+ */
 import {readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {repositoryPath} from './programs.ts';
@@ -6,17 +8,20 @@ import {repositoryPath} from './programs.ts';
 export interface DocumentedCommand {
 	/** The nearest heading above. */
 	readonly heading: string;
-	/** The host in the prompt (`h1# `), or null: the prompt or block names none. */
+	/** The host in the prompt (`h1# `), or null if there is none. */
 	readonly host: string | null;
-	/** As shown, several lines when the document has them. */
+	/** The command text, which may span several lines. */
 	readonly command: string;
-	/** What a console block shows as its output; empty: it shows none, which promises nothing. */
+	/** The output lines in a console block. If empty, the output is not checked. */
 	readonly shown: readonly string[];
 }
 
 const PROMPT = /^(h\d+)?# (.*)$/;
 
-/** The commands of one `console` block: each follows a prompt, its output stands below. Lines that begin with `> ` go on with the command. */
+/**
+ * Parses one `console` block. A command follows a prompt, `> ` marks a continuation line, and the other lines are
+ * output.
+ */
 const consoleCommands = (heading: string, lines: readonly string[]): DocumentedCommand[] => {
 	const commands: Array<{heading: string; host: string | null; command: string; shown: string[]}> = [];
 	for (const line of lines) {
@@ -32,8 +37,8 @@ const consoleCommands = (heading: string, lines: readonly string[]): DocumentedC
 };
 
 /**
- * The fenced `console` and `sh` blocks of a document in its order; a `sh` block is one command.
- * @param markdown the document's text
+ * Returns the commands in a document's fenced `console` and `sh` blocks, in order. A `sh` block counts as one command.
+ * @throws Error if a block is not terminated, or a console block does not start with a prompt.
  */
 export const documentedCommands = (markdown: string): DocumentedCommand[] => {
 	const commands: DocumentedCommand[] = [];
@@ -56,26 +61,28 @@ export const documentedCommands = (markdown: string): DocumentedCommand[] => {
 			commands.push({heading, host: null, command: fence.lines.join('\n'), shown: []});
 		fence = null;
 	}
-	if (fence !== null) throw new Error(`a block below "${heading}" does not end`);
+	if (fence !== null) throw new Error(`a block below "${heading}" is not terminated`);
 	return commands;
 };
 
-/** @param path of a document, from the root of the clone */
+/**
+ * Reads a document and returns its commands.
+ * @param path Relative to the repository root.
+ */
 export const commandsOf = (path: string): DocumentedCommand[] =>
 	documentedCommands(readFileSync(join(repositoryPath, path), 'utf8'));
 
-/** What is another at each reader's: times, how long something took, UUIDs, process numbers. */
+/** Output that differs between runs: timestamps, UUIDs, PIDs and durations. */
 const VOLATILE =
 	/\d{4}-\d\d-\d\d[T ][\d:.]+(?:Z| UTC)|\b[\da-f]{8}-[\da-f]{4}-[\da-f]{4}-[\da-f]{4}-[\da-f]{12}\b|\[\d+\]|\b\d+\.\d+ s\b/g;
 
 const escaped = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&');
 
 /**
- * The shown lines that the output does not have, in their order. `…` in a shown line stands for anything, as times, UUIDs and process numbers
- * do; a line `…` stands for any lines; runs of blanks count as one, since columns are as wide as their content.
- * @param shown lines of the document
- * @param output what the command printed
- * @returns the first line that is missing, or null
+ * Checks that the output contains the documented lines in order. `…`, timestamps, UUIDs, PIDs and durations in a
+ * documented line match any text. A line that is only `…` matches any number of lines. Runs of whitespace are
+ * collapsed, because column widths depend on the content.
+ * @returns The first documented line that is missing, or null.
  */
 export const missingLine = (shown: readonly string[], output: string): string | null => {
 	const squeezed = (line: string): string => line.trim().replace(/\s+/g, ' ');

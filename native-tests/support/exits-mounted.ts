@@ -1,4 +1,4 @@
-/** A program for the tests: mounts on its first argument and exits with code 3 without unmounting. */
+/** Test program that mounts a filesystem at its first argument and exits with code 3 without unmounting. */
 import {createMemoryState} from './memory-state.ts';
 import {mountSession} from '../../src/fuse/session.ts';
 

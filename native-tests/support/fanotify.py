@@ -1,4 +1,4 @@
-"""Prints a line for each file that was written to on the mount of a path: fanotify(7) with a mark on the whole mount."""
+"""Watches the whole mount of a path with fanotify(7) and prints a line for each write event."""
 import ctypes, os, struct, sys
 
 FAN_MODIFY, FAN_CLOSE_WRITE = 0x2, 0x8

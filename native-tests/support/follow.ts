@@ -1,4 +1,4 @@
-/** Does what a document says, as its reader would, and compares what comes of it with what the document shows. */
+/** Runs the commands in a document and compares their output with the documented output. */
 import {type ExecutionContext} from 'ava';
 import {TOKEN_PATTERN} from '../../src/membership/join-token.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
@@ -6,7 +6,7 @@ import {type Admin, type Admins} from './admin.ts';
 import {commandsOf, missingLine, type DocumentedCommand} from './documented.ts';
 import {waitFor} from './wait-for.ts';
 
-/** What only the reader can know: text as it is shown → what takes its place. */
+/** Maps placeholder text in a document to the value that a reader would substitute. */
 export type Known = Readonly<Record<string, string>>;
 
 const below = (t: ExecutionContext, path: string, heading: string, known: Known): DocumentedCommand[] => {
@@ -25,10 +25,9 @@ const below = (t: ExecutionContext, path: string, heading: string, known: Known)
 };
 
 /**
- * Runs the commands that stand below a heading; each must succeed.
- * @param admin where the reader sits
- * @param path of the document, from the root of the clone
- * @returns what the commands printed
+ * Runs the commands under a heading and asserts that each succeeds.
+ * @param path The document, relative to the repository root.
+ * @returns The concatenated standard output.
  */
 export const follow = async (
 	t: ExecutionContext,
@@ -47,9 +46,9 @@ export const follow = async (
 };
 
 /**
- * Runs commands with what a document shows as their output. One that shows none must succeed. The word `TOKEN` in a command stands for
- * the last join token that an earlier command printed.
- * @param on the admin who sits at the host that the prompt names
+ * Runs commands and asserts that each prints its documented output. A command without documented output must exit with
+ * 0. `TOKEN` in a command is replaced by the last join token that an earlier command printed.
+ * @param getAdmin Returns the shell for the host in the prompt.
  */
 export const compare = async (
 	t: ExecutionContext,
@@ -64,13 +63,13 @@ export const compare = async (
 		const said = `${host ?? ''}# ${command}\n${stdout}${stderr}exit code ${String(exitCode)}`;
 		if (process.env['HEKAFS_SAID'] !== undefined) t.log(said);
 		const missing = missingLine(shown, stdout + stderr);
-		if (missing !== null) wrong.push(`${said}\nlacks: ${missing}`);
+		if (missing !== null) wrong.push(`${said}\nmissing line: ${missing}`);
 		else if (shown.length === 0 && exitCode !== 0) wrong.push(said);
 	}
 	t.deepEqual(wrong, []);
 };
 
-/** As `compare`, for what stands below a heading. */
+/** Runs `checkCommands` on the commands under a heading. */
 export const compareBelow = (
 	t: ExecutionContext,
 	admin: Admin,
@@ -79,7 +78,7 @@ export const compareBelow = (
 	known: Known = {},
 ): Promise<void> => compare(t, below(t, path, heading, known), () => admin);
 
-/** As `compare`, for a whole document; what has no host in its prompt is for the first one. */
+/** Runs `checkCommands` on a whole document. Commands without a host in the prompt run on h1. */
 export const compareAll = async (t: ExecutionContext, admins: Admins, path: string): Promise<void> => {
 	const commands = commandsOf(path);
 	t.true(commands.length > 0, path);
@@ -89,8 +88,9 @@ export const compareAll = async (t: ExecutionContext, admins: Admins, path: stri
 	await compare(t, commands, host => {
 		const admin = admins.on(host ?? 'h1');
 		const bash: Admin['bash'] = async line => {
-			// A reader takes seconds between a write and stopping a server. A write of the last moment may be missing in the copy (ADR-0025).
-			if (line.startsWith('kill ')) await waitFor(isCopied, {what: "h1's copy has what was written"});
+			// A reader takes seconds between a write and stopping a server. A more recent write may be missing from the
+			// mirror (ADR-0025).
+			if (line.startsWith('kill ')) await waitFor(isCopied, {what: "h1's mirror is up to date"});
 			return admin.bash(line);
 		};
 		return {...admin, bash};

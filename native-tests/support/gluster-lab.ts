@@ -1,4 +1,4 @@
-/** A small GlusterFS on loopback for one test: bricks, mounts and files below a directory of its own, gone at the end. */
+/** A small GlusterFS volume on the loopback interface, with its bricks, mounts and logs in a temporary directory. */
 import {readFileSync} from 'node:fs';
 import {mkdtemp, realpath, rm} from 'node:fs/promises';
 import {createServer} from 'node:net';
@@ -13,10 +13,10 @@ import {clientVolfile, serverVolfile, type TestBrick} from './volfiles.ts';
 
 export const FILESYSTEM_ID = '11111111-2222-4333-8444-555555555555';
 export const EXPORTED = 'conf-a';
-/** Ports of these tests; no default port of GlusterFS or of HekaFS lies among them, nor one that the kernel gives away. */
+/** This port range contains no default port of GlusterFS or HekaFS, and no ephemeral port. */
 const PORTS = {first: 25_000, perProcess: 8, processes: 970};
 
-/** @returns whether the port was free; then this process has it until it ends */
+/** Binds a port for the lifetime of this process. Returns false if the port is in use. */
 const takePort = async (port: number): Promise<boolean> =>
 	new Promise(resolve => {
 		const server = createServer().unref();
@@ -24,21 +24,23 @@ const takePort = async (port: number): Promise<boolean> =>
 		server.listen(port, '127.0.0.1', () => resolve(true));
 	});
 
-/** Each process has some of its own. Whoever holds the first one has them all: two process ids may lead to the same. */
+/** Reserves a block of ports by binding its first one, since two PIDs can map to the same block. Returns that port. */
 const takePorts = async (): Promise<number> => {
 	for (let i = 0; i < PORTS.processes; i++) {
 		const first = PORTS.first + ((process.pid + i) % PORTS.processes) * PORTS.perProcess;
 		if (await takePort(first)) return first;
 	}
-	throw new Error('no port for a brick is free');
+	throw new Error('no free port block for bricks');
 };
 let ports: Promise<number> | undefined;
 
+/** Starts bricks and mounts for one test. Bricks are numbered from 1. */
 export class GlusterLab implements AsyncDisposable {
 	readonly directory: string;
 	readonly #firstPort: number;
 	#mounts = 0;
 
+	/** Creates an empty lab; no brick runs yet. */
 	static async make(): Promise<GlusterLab> {
 		const firstPort = await (ports ??= takePorts());
 		return new GlusterLab(await realpath(await mkdtemp(join(tmpdir(), 'hekafs-gluster-'))), firstPort);
@@ -49,7 +51,7 @@ export class GlusterLab implements AsyncDisposable {
 		this.#firstPort = firstPort;
 	}
 
-	/** The n-th brick, from 1. */
+	/** Returns the name, directory and port of brick `n`. */
 	brick(n: number): TestBrick {
 		return {name: `cfs-${n}`, directory: join(this.directory, `brick${n}`), port: this.#firstPort + n};
 	}
@@ -62,14 +64,17 @@ export class GlusterLab implements AsyncDisposable {
 		return join(this.directory, `run${n}`);
 	}
 
+	/** Returns the path of the log file with this name. */
 	log(name: string): string {
 		return join(this.directory, `${name}.log`);
 	}
 
+	/** Creates the directory of brick `n`. */
 	async prepare(n: number): Promise<void> {
 		await prepareBrick(this.brick(n).directory, FILESYSTEM_ID);
 	}
 
+	/** Starts brick `n`, which must have been prepared. */
 	async start(n: number, exported = EXPORTED, volumeId = FILESYSTEM_ID): Promise<VerifiedProcess> {
 		const brick = this.brick(n);
 		return startBrick({
@@ -85,7 +90,7 @@ export class GlusterLab implements AsyncDisposable {
 		return stopBrick(this.runDirectory(n));
 	}
 
-	/** Options of a new mount of the first `count` bricks. */
+	/** Returns the options for a new mount of the first `count` bricks. */
 	mountOptions(count: number, exported = EXPORTED): ClientMountOptions {
 		const name = `gen-${++this.#mounts}`;
 		return {
@@ -97,11 +102,12 @@ export class GlusterLab implements AsyncDisposable {
 		};
 	}
 
+	/** Mounts the first `count` bricks. */
 	async mount(count: number, exported = EXPORTED): Promise<ClientMount> {
 		return mountGeneration(this.mountOptions(count, exported));
 	}
 
-	/** What is left: mounts and processes below the lab's directory. */
+	/** Lists the mounts and processes that still exist under the lab's directory. */
 	async leftovers(): Promise<string[]> {
 		const mounts = readFileSync('/proc/self/mountinfo', 'utf8')
 			.split('\n')

@@ -1,6 +1,6 @@
 /**
- * In the place of glusterd on many hosts: its files, and a `gluster` that lists the peers. Fifty real ones, each connected with all others,
- * would keep two processors busy.
+ * Fakes glusterd with its state files and a `gluster` command that lists the peers. Fifty real ones would saturate two
+ * CPUs.
  */
 import {randomUUID} from 'node:crypto';
 import {type Host} from './lab-host.ts';
@@ -10,7 +10,7 @@ interface Peer {
 	readonly name: string;
 }
 
-/** As `gluster --xml peer status` prints it. */
+/** Formats the output of `gluster --xml peer status`. */
 const peerStatus = (peers: readonly Peer[]): string =>
 	`<?xml version="1.0" encoding="UTF-8" standalone="yes"?>
 <cliOutput><opRet>0</opRet><opErrno>0</opErrno><opErrstr/><peerStatus>${peers
@@ -26,7 +26,7 @@ const SET_UP = `chmod 755 /srv/gluster; mount --bind /srv/gluster "$(command -v 
 cd /var/lib/glusterd; mkdir -p peers; echo "UUID=$1" >glusterd.info; shift
 while [ $# -gt 0 ]; do printf 'uuid=%s\\nstate=3\\nhostname1=%s\\n' "$1" "$2" >"peers/$1"; shift 2; done`;
 
-/** Makes the hosts one pool, as far as hekafsd can tell. */
+/** Makes the hosts appear to hekafsd as one glusterd pool. */
 export const standInForGlusterd = async (hosts: readonly Host[]): Promise<void> => {
 	const all = hosts.map(({name}) => ({uuid: randomUUID(), name}));
 	for (const [i, host] of hosts.entries()) {

@@ -1,22 +1,34 @@
 /** Starts and stops the daemons of a lab host: glusterd and hekafsd. */
 import {readFileSync} from 'node:fs';
-import {type Host} from './lab-host.ts';
 import {type HostProcess} from './host-process.ts';
+import {type Namespaces} from './namespaces.ts';
 import {hekafsdPath} from './programs.ts';
+import {type CommandResult} from './run-command.ts';
 import {waitFor} from './wait-for.ts';
 
 const DEFAULT_MOUNTPOINT = '/etc/hekafs';
 
+/** The part of a lab host that is needed to start daemons on it. */
+interface DaemonHost {
+	readonly name: string;
+	readonly namespaces: Namespaces;
+	exec(argv: readonly string[]): Promise<CommandResult>;
+	run(argv: readonly string[]): Promise<string>;
+	spawn(argv: readonly string[], env?: Readonly<Record<string, string>>): Promise<HostProcess>;
+}
 export interface HekafsdOptions {
-	/** Further command-line flags. */
+	/** Extra command-line flags. */
 	readonly flags?: readonly string[];
 	readonly env?: Readonly<Record<string, string>>;
-	/** Must agree with `flags`; default `/etc/hekafs`. */
+	/** Must match `flags`. Default: `/etc/hekafs`. */
 	readonly mountpoint?: string;
 }
 
-/** Type of the topmost filesystem mounted exactly at `path` in the host, or null. Touches no mount: reads the mount table. */
-export const filesystemAt = (host: Host, path: string): string | null => {
+/**
+ * Returns the type of the topmost filesystem mounted at `path` on the host, or null. Reads only the mount table, so it
+ * cannot hang.
+ */
+export const filesystemAt = (host: DaemonHost, path: string): string | null => {
 	const table = readFileSync(`/proc/${host.namespaces.initPid}/mountinfo`, 'utf8');
 	// Fields of proc_pid_mountinfo(5): the fifth is the mount point; the type is the first one after the lone hyphen.
 	const types = table.split('\n').flatMap(line => {
@@ -26,8 +38,8 @@ export const filesystemAt = (host: Host, path: string): string | null => {
 	return types.at(-1) ?? null;
 };
 
-/** Starts glusterd as Debian's unit does (a daemon with a pid file) and waits until the `gluster` command answers. */
-export const startGlusterd = async (host: Host): Promise<void> => {
+/** Starts glusterd as Debian's unit does (daemonized, with a pid file) and waits until the `gluster` command works. */
+export const startGlusterd = async (host: DaemonHost): Promise<void> => {
 	await host.run(['glusterd', '-p', '/run/glusterd.pid', '--log-level', 'INFO']);
 	await waitFor(async () => (await host.exec(['gluster', '--mode=script', 'pool', 'list'])).exitCode === 0, {
 		what: `glusterd of ${host.name} answers`,
@@ -35,31 +47,37 @@ export const startGlusterd = async (host: Host): Promise<void> => {
 	});
 };
 
-/** Starts hekafsd in the foreground; returns when it has said that the overlay is mounted, and the mount table agrees. */
+/**
+ * Starts hekafsd in the foreground and waits until both its log and the mount table show the overlay as mounted.
+ * @throws Error with the daemon's output if it exits or times out.
+ */
 export const startHekafsd = async (
-	host: Host,
+	host: DaemonHost,
 	{flags = [], env, mountpoint = DEFAULT_MOUNTPOINT}: HekafsdOptions = {},
 ): Promise<HostProcess> => {
 	const daemon = await host.spawn(['node', hekafsdPath, '--foreground', ...flags], env);
 	try {
-		// Not the mount table alone: a killed daemon's mount would be taken for the new one's.
+		// The mount table alone is not enough: it may still list the mount of a killed daemon.
 		await waitFor(() => daemon.output().includes('hekafsd: mounted') || !daemon.running(), {
 			what: `hekafsd of ${host.name} mounts ${mountpoint}`,
 		});
 		if (!daemon.running() || filesystemAt(host, mountpoint) !== 'fuse.hekafs')
-			throw new Error(`hekafsd of ${host.name} ended`);
+			throw new Error(`hekafsd of ${host.name} exited`);
 	} catch (error) {
 		await daemon[Symbol.asyncDispose]();
-		throw new Error(`hekafsd of ${host.name} did not start; it said:\n${daemon.output()}`, {cause: error});
+		throw new Error(`hekafsd of ${host.name} did not start; output:\n${daemon.output()}`, {cause: error});
 	}
 	return daemon;
 };
 
-/** Ends hekafsd with SIGTERM; returns its exit code; an error when it is still there at the deadline. */
+/**
+ * Stops hekafsd with SIGTERM and returns its exit code.
+ * @throws Error if it is still running after `DEFAULT_TIMEOUT_MS`.
+ */
 export const stopHekafsd = async (daemon: HostProcess): Promise<number | null> => {
 	daemon.signal('SIGTERM');
 	await waitFor(() => !daemon.running(), {
-		what: 'hekafsd ends after SIGTERM',
+		what: 'hekafsd exits after SIGTERM',
 	});
 	return daemon.exited;
 };

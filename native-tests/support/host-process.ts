@@ -1,39 +1,39 @@
-/** A process that a test started inside a host and may signal, watch and wait for. */
+/** A background process on a lab host that a test can signal, monitor and wait for. */
 import {execa} from 'execa';
 import {childrenOf, processOf} from './machine-processes.ts';
 import {waitFor} from './wait-for.ts';
 
 export interface HostProcess extends AsyncDisposable {
-	/** Number inside the host. */
+	/** PID in the host's namespace. */
 	readonly pid: number;
-	/** Number on the machine. */
+	/** PID in the machine's namespace. */
 	readonly outsidePid: number;
-	/** Standard output and standard error so far, as they came. */
+	/** Standard output and standard error so far, interleaved. */
 	output(): string;
-	/** False once it has ended. */
+	/** False once the process has exited. */
 	running(): boolean;
-	/** Its exit code, null when a signal ended it. Only ends when it has ended. */
+	/** Resolves with the exit code, or with null if a signal ended the process. Has no timeout. */
 	readonly exited: Promise<number | null>;
-	/** Sends a signal; quietly does nothing when the process has ended. */
+	/** Sends a signal. Does nothing if the process has exited. */
 	signal(name: NodeJS.Signals): void;
-	/** Waits for text in the output; fails early, with the output, when the process ends first. */
+	/** Waits until the output matches. Rejects at once, with the output, if the process exits first. */
 	waitForOutput(pattern: RegExp): Promise<RegExpExecArray>;
 }
 
-/** Starts `argv` in the namespaces that `enter` leads to. The process is killed when the handle is disposed. */
+/** Starts `argv` behind the nsenter prefix `enter`. Disposing of the handle kills the process. */
 export const startHostProcess = async (
 	enter: readonly string[],
 	argv: readonly string[],
 	env: Readonly<Record<string, string>> = {},
 ): Promise<HostProcess> => {
-	// nsenter stops when its child is stopped and continues the child when it is continued itself; `timeout` (with no
-	// limit) does neither, so it stands between them.
+	// nsenter stops itself when its child is stopped, and continues the child when it is continued. `timeout` without a
+	// limit does neither, so it runs between the two.
 	const [program, ...args] = [...enter, 'timeout', '--foreground', '0', ...argv];
 	const nsenter = execa(program!, args, {stdin: 'ignore', all: true, buffer: false, reject: false, env});
 	let text = '';
 	nsenter.all.setEncoding('utf8').on('data', (part: string) => (text += part));
 	let ended = false;
-	// 'exit', not the end of the output: a daemon that it started may hold the pipe for ever.
+	// Waits for 'exit' instead of EOF, because a daemon started by the process may keep the pipe open indefinitely.
 	const exited = new Promise<number | null>(resolve => {
 		nsenter.once('error', () => {
 			resolve(null);
@@ -42,7 +42,7 @@ export const startHostProcess = async (
 			resolve(code);
 		});
 	}).finally(() => (ended = true));
-	// Both fork once: the only grandchild of nsenter is the process that we want.
+	// nsenter and timeout each fork once, so the process is nsenter's only grandchild.
 	const outsidePid = await waitFor(() => ended || childrenOf(nsenter.pid!).flatMap(childrenOf)[0], {
 		what: `${argv.join(' ')} runs`,
 		intervalMs: 2,
@@ -52,7 +52,7 @@ export const startHostProcess = async (
 		try {
 			if (!ended && found !== null) process.kill(found.outsidePid, name);
 		} catch (error) {
-			// It has ended, and nsenter has not yet.
+			// ESRCH: the process has exited, but nsenter has not yet.
 			if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error;
 		}
 	};
@@ -68,7 +68,8 @@ export const startHostProcess = async (
 				what: `${String(pattern)} in the output`,
 			});
 			const match = pattern.exec(text);
-			if (match === null) throw new Error(`${argv.join(' ')} ended without ${String(pattern)}:\n${text}`);
+			if (match === null)
+				throw new Error(`${argv.join(' ')} exited without printing ${String(pattern)}:\n${text}`);
 			return match;
 		},
 		[Symbol.asyncDispose]: async () => {

@@ -1,4 +1,4 @@
-/** What is installed on this machine. */
+/** Checks which programs are installed on this machine. */
 import {accessSync, constants} from 'node:fs';
 import {delimiter, join} from 'node:path';
 

@@ -1,4 +1,4 @@
-/** One host of the lab: namespaces with an own `/run`, `/etc`, `/srv`, glusterd and HekaFS directories, and what tests do with it. */
+/** One lab host: a set of namespaces with private `/run`, `/etc`, `/srv`, glusterd and HekaFS directories. */
 import {mkdir, rm, writeFile} from 'node:fs/promises';
 import {join} from 'node:path';
 import {startGlusterd, startHekafsd, type HekafsdOptions} from './host-daemons.ts';
@@ -9,10 +9,13 @@ import {startNamespaces, type Namespaces} from './namespaces.ts';
 import {runCommand, runOrThrow, type CommandOptions, type CommandResult} from './run-command.ts';
 import {hfsConfigPath, repositoryPath} from './programs.ts';
 
-/** Directories of a host that are private and outlive a power-off. */
+/** Private directories of a host that survive a power-off. */
 const KEPT = ['var/lib/glusterd', 'var/lib/hekafs', 'var/log/glusterfs', 'var/log/hekafs', 'srv', 'mnt'];
 
-/** What `hekafs-up` or the package has made in the machine's own `/etc`, and what they change there. A host begins without it. */
+/**
+ * Paths that `hekafs-up` or the package may have created or changed in the machine's `/etc`. They are hidden from a
+ * host.
+ */
 const HIDDEN = [
 	'hekafs',
 	'hekafs.conf',
@@ -23,8 +26,9 @@ const HIDDEN = [
 	'systemd/system/plocate-updatedb.service.d',
 ];
 
-// $1 = the host's directory on the machine, $2 = its name, $3 = the clone, the rest = KEPT. What is written elsewhere in /etc, /var/lib and
-// /var/log goes to a tmpfs, so that the machine's own directories are seen but never changed.
+// $1 = the host's directory on the machine, $2 = its name, $3 = the repository, the rest = PERSISTENT_DIRECTORIES.
+// Other writes to /etc, /var/lib and /var/log go to a tmpfs, so a host sees the machine's directories but never
+// changes them.
 const SETUP = `
 directory=$1 name=$2 clone=$3; shift 3
 exec 9<"$clone"
@@ -59,13 +63,13 @@ export interface HostPlan {
 	readonly name: string;
 	readonly index: number;
 	readonly address: string;
-	/** Directory on the machine with everything of this host. */
+	/** Directory on the machine that holds all files of this host. */
 	readonly directory: string;
 	/** Content of `/etc/hosts`. */
 	readonly hosts: string;
 }
 
-/** Names are those of the contract with test authors: every method works on the host as it is now, and fails while it is off. */
+/** A simulated machine. Methods that run commands throw while it is powered off. */
 export class Host implements Plug {
 	readonly name: string;
 	readonly index: number;
@@ -79,7 +83,7 @@ export class Host implements Plug {
 		this.#network = network;
 	}
 
-	/** Makes the directories and powers the host on. */
+	/** Creates the host's directories and powers it on. */
 	static async create(plan: HostPlan, network: LabNetwork): Promise<Host> {
 		for (const kept of [...KEPT, 'layers']) await mkdir(join(plan.directory, kept), {recursive: true});
 		await writeFile(join(plan.directory, 'hosts'), plan.hosts);
@@ -97,33 +101,38 @@ export class Host implements Plug {
 		return this.#namespaces !== null;
 	}
 
-	/** Runs a command to its end; default time-out `PATIENCE_MS`. How it ended is in the result. */
+	/** Runs a command to completion and reports failure in the result. The default timeout is `DEFAULT_TIMEOUT_MS`. */
 	exec(argv: readonly string[], options?: CommandOptions): Promise<CommandResult> {
 		return runCommand(this.namespaces.enter, argv, options);
 	}
 
-	/** Runs a command that must succeed; returns its standard output. */
+	/** Runs a command and returns its standard output. Throws if it fails. */
 	run(argv: readonly string[], options?: CommandOptions): Promise<string> {
 		return runOrThrow(this.namespaces.enter, argv, options);
 	}
 
-	/** Runs a line of POSIX shell that must succeed; `args` are $1, $2, …. */
+	/**
+	 * Runs a POSIX shell script with `args` as $1, $2 and so on, and returns its standard output. Throws if it fails.
+	 */
 	shell(line: string, args: readonly string[] = [], options?: CommandOptions): Promise<string> {
 		return this.run(['sh', '-c', line, 'sh', ...args], options);
 	}
 
-	/** Starts a command and leaves it running. */
+	/** Starts a command in the background. */
 	spawn(argv: readonly string[], env?: Readonly<Record<string, string>>): Promise<HostProcess> {
 		return startHostProcess(this.namespaces.enter, argv, env);
 	}
 
-	/** All processes of the host whose command line, joined with spaces, contains `text`; our own `timeout` wrappers are left out. */
+	/**
+	 * Lists the host's processes whose space-joined command line contains `text`, except for the lab's `timeout`
+	 * wrappers.
+	 */
 	processes(text = ''): MachineProcess[] {
 		const all = this.namespaces.processes();
 		return all.filter(({argv}) => argv[0] !== 'timeout' && argv.join(' ').includes(text));
 	}
 
-	/** Sends a signal to a process by its number inside the host; an error when there is none. */
+	/** Sends a signal to a process by its PID inside the host. Throws if there is no such process. */
 	signal(pid: number, name: NodeJS.Signals): void {
 		const found = this.namespaces.processes().find(candidate => candidate.pid === pid);
 		if (found === undefined) throw new Error(`host ${this.name} has no process ${pid}`);
@@ -134,7 +143,7 @@ export class Host implements Plug {
 		this.signal(pid, 'SIGKILL');
 	}
 
-	/** Stops a process as SIGSTOP does: it hangs, its sockets stay open. */
+	/** Sends SIGSTOP. The process hangs, and its sockets stay open. */
 	stop(pid: number): void {
 		this.signal(pid, 'SIGSTOP');
 	}
@@ -147,7 +156,7 @@ export class Host implements Plug {
 		return this.run(['cat', '--', path], options);
 	}
 
-	/** Writes a file as `cat > path` does in a shell: truncates, keeps the inode. */
+	/** Writes a file as `cat > path` does: truncates it and keeps the inode. */
 	async writeFile(path: string, content: string | Uint8Array, options?: CommandOptions): Promise<void> {
 		await this.shell('cat > "$1"', [path], {...options, input: content});
 	}
@@ -166,12 +175,15 @@ export class Host implements Plug {
 		return this.#network.cut(this, other);
 	}
 
-	/** Undoes `partition` and this host's end of every `cut`; `Lab.healNet` undoes everything. */
+	/** Undoes `partition` and this host's side of every `cut`. `Lab.healNet` does so for all hosts. */
 	healNet(): Promise<void> {
 		return this.#network.heal(this);
 	}
 
-	/** Pulls the plug: the cable first, so that no connection is closed, then every process. What is on its disks stays. */
+	/**
+	 * Simulates a power cut. The network goes first, so that no connection is closed cleanly; then every process. The
+	 * disks persist.
+	 */
 	async powerOff(): Promise<void> {
 		const {namespaces} = this;
 		await this.#network.unplug(this.index);
@@ -179,7 +191,7 @@ export class Host implements Plug {
 		this.#namespaces = null;
 	}
 
-	/** Switches the host on with its disks as they were, `/run` and `/etc` fresh; starts no daemon. */
+	/** Powers the host on with its persistent directories and a fresh `/run` and `/etc`. Starts no daemon. */
 	async powerOn(): Promise<void> {
 		if (this.#namespaces !== null) throw new Error(`host ${this.name} is on`);
 		const log = join(this.directory, 'init.log');
@@ -191,14 +203,14 @@ export class Host implements Plug {
 		await this.#network.plugIn(this);
 	}
 
-	/** Ends the host for good and removes its files. */
+	/** Kills the host's processes and deletes its files. */
 	async destroy(): Promise<void> {
 		await this.#namespaces?.end();
 		this.#namespaces = null;
 		await rm(this.directory, {recursive: true, force: true});
 	}
 
-	/** Starts glusterd and waits until its command answers. */
+	/** Starts glusterd and waits until the `gluster` command works. */
 	startGlusterd(): Promise<void> {
 		return startGlusterd(this);
 	}

@@ -1,12 +1,12 @@
-/** The lab's network: one bridge in a network namespace of its own, one veth pair per host, and ways to break it. */
+/** The lab's network: a bridge in its own network namespace, one veth pair per host, and fault injection. */
 import {startNamespaces, type Namespaces} from './namespaces.ts';
 import {runOrThrow} from './run-command.ts';
 
-/** An address that no interface has: frames to it are flooded by the bridge and taken by nobody, without any error. */
+/** A MAC address that no interface has. The bridge floods frames for it, and every host drops them silently. */
 const NOBODY = '02:de:ad:00:00:01';
 
 export interface Plug {
-	/** 1, 2, …: the last byte of the address and the number of the bridge's port. */
+	/** Starts at 1. Used as the last byte of the IP address and as the number of the bridge port. */
 	readonly index: number;
 	readonly address: string;
 	readonly namespaces: Namespaces;
@@ -14,25 +14,25 @@ export interface Plug {
 
 export interface LabNetwork {
 	readonly namespaces: Namespaces;
-	/** Gives a host its `eth0` with its address. */
+	/** Creates a host's `eth0` and assigns its address. */
 	plugIn(plug: Plug): Promise<void>;
-	/** Removes the host's cable, as a power cut does: nothing more goes out. */
+	/** Removes the host's veth pair, so that no further packet leaves it. */
 	unplug(index: number): Promise<void>;
-	/** Drops every packet of a host silently: its link stays up, nobody gets an error. */
+	/** Drops all packets of a host silently: the link stays up and no sender gets an error. */
 	partition(index: number): Promise<void>;
 	/** Drops the packets between two hosts, in both directions, silently. */
 	cut(a: Plug, b: Plug): Promise<void>;
-	/** Undoes `partition` and `cut`, as seen from one host; a cut needs it on both ends. */
+	/** Undoes `partition` and `cut` for one host. A cut must be undone on both hosts. */
 	heal(plug: Plug): Promise<void>;
 }
 
-/** Runs `ip` commands, one a line, in a network namespace. */
+/** Runs a batch of `ip` commands in a network namespace. */
 const ip = (namespaces: Namespaces, lines: readonly string[]): Promise<string> =>
 	runOrThrow(namespaces.enterNetwork, ['ip', '-batch', '-'], {
 		input: lines.map(line => `${line}\n`).join(''),
 	});
 
-/** Starts the bridge. `logFile` gets what goes wrong at the start. */
+/** Starts the bridge. Startup errors go to `logFile`. */
 export const startNetwork = async (logFile: string): Promise<LabNetwork> => {
 	const setup =
 		'ip link set lo up; ip link add br0 type bridge forward_delay 0 stp_state 0; ip link set br0 up';
@@ -59,7 +59,7 @@ export const startNetwork = async (logFile: string): Promise<LabNetwork> => {
 		},
 		heal: async ({index, namespaces}) => {
 			await ip(bridge, [`link set p${index} master br0 up`]);
-			// The only permanent neighbours of eth0 are those that `cut` made.
+			// The only permanent neighbor entries of eth0 are those that `cut` added.
 			await ip(namespaces, ['neigh flush dev eth0 nud permanent']);
 		},
 	};

@@ -1,4 +1,4 @@
-/** Several hosts on one machine, for tests: `await using lab = await Lab.up(3, {glusterd: true})`. Disposal leaves nothing. */
+/** Simulates several hosts on one machine: `await using lab = await Lab.up(3, {glusterd: true})`. */
 import {randomInt} from 'node:crypto';
 import {existsSync, readFileSync} from 'node:fs';
 import {mkdtemp, rm} from 'node:fs/promises';
@@ -9,17 +9,17 @@ import {Host} from './lab-host.ts';
 import {startNetwork, type LabNetwork} from './lab-network.ts';
 import {waitFor} from './wait-for.ts';
 
-/** Names that every host knows in advance, so that hosts can be added. */
+/** Number of names in each host's `/etc/hosts`, so that hosts can be added later. */
 const KNOWN_HOSTS = 100;
 
 export interface LabOptions {
-	/** Start glusterd on each host, or what stands in for it, and make them one pool; default false. */
+	/** Starts a real or fake (`stand-in`) glusterd on each host and forms one pool. Default: false. */
 	readonly glusterd?: boolean | 'stand-in';
 	/** Called for each host before anything runs there. */
 	readonly prepare?: (host: Host) => Promise<void>;
 }
 
-/** How many peers the host's glusterd is connected with. */
+/** Returns the number of peers that the host's glusterd is connected to. */
 export const connectedPeers = async (host: Host): Promise<number> => {
 	const {stdout} = await host.exec(['gluster', '--mode=script', 'peer', 'status']);
 	return stdout.split('Peer in Cluster (Connected)').length - 1;
@@ -34,7 +34,7 @@ const waitForPeers = async (hosts: readonly Host[]): Promise<void> => {
 	}
 };
 
-/** Makes the hosts' glusterds one pool in which each is known by its name. */
+/** Forms one glusterd pool in which every host is known by its name. */
 export const probePeers = async (hosts: readonly Host[]): Promise<void> => {
 	const [first, second, ...rest] = hosts;
 	if (first === undefined || second === undefined) return;
@@ -42,17 +42,18 @@ export const probePeers = async (hosts: readonly Host[]): Promise<void> => {
 		await first.run(['gluster', '--mode=script', 'peer', 'probe', host.name]);
 	}
 	await waitForPeers(hosts);
-	// The others know the first prober by its address until one of them probes it by its name.
+	// The peers know the first host only by its address until one of them probes it by name.
 	await second.run(['gluster', '--mode=script', 'peer', 'probe', first.name]);
 	await waitForPeers(hosts);
 };
 
+/** A set of hosts on one network. Disposal removes all their processes, mounts and files. */
 export class Lab implements AsyncDisposable {
-	/** Directory on the machine with everything of this lab. */
+	/** Directory on the machine that holds all files of this lab. */
 	readonly directory: string;
 	readonly hosts: Host[] = [];
 	readonly #network: LabNetwork;
-	/** First three bytes of the hosts' addresses, in namespaces of ours only. */
+	/** First three bytes of the hosts' addresses. The subnet exists only in the lab's namespaces. */
 	readonly #subnet = `10.77.${randomInt(1, 255)}`;
 
 	private constructor(directory: string, network: LabNetwork) {
@@ -60,7 +61,7 @@ export class Lab implements AsyncDisposable {
 		this.#network = network;
 	}
 
-	/** Starts `count` hosts h1, h2, …; everything that was started is ended when it fails. */
+	/** Starts `count` hosts named h1, h2 and so on. Cleans up if that fails. */
 	static async up(count: number, {glusterd = false, prepare}: LabOptions = {}): Promise<Lab> {
 		const directory = await mkdtemp(join(tmpdir(), 'hekafs-lab-'));
 		const lab = new Lab(directory, await startNetwork(join(directory, 'bridge.log')));
@@ -79,14 +80,14 @@ export class Lab implements AsyncDisposable {
 		}
 	}
 
-	/** The host with this number, counted from 1 as in its name. */
+	/** Returns a host by the number in its name, starting at 1. */
 	host(index: number): Host {
 		const found = this.hosts[index - 1];
 		if (found === undefined) throw new Error(`the lab has ${this.hosts.length} hosts, no h${index}`);
 		return found;
 	}
 
-	/** One more host, without glusterd. */
+	/** Adds a host without starting glusterd on it. */
 	async addHost(): Promise<Host> {
 		const index = this.hosts.length + 1;
 		const names = Array.from({length: KNOWN_HOSTS}, (_, i) => `${this.#subnet}.${i + 1} h${i + 1}\n`);
@@ -107,12 +108,12 @@ export class Lab implements AsyncDisposable {
 		for (const host of this.hosts) if (host.isOn()) await host.healNet();
 	}
 
-	/** Ends every process and mount of the lab and removes its files; fails when something is left. */
+	/** Removes every process, mount and file of the lab. Throws if anything remains. */
 	async [Symbol.asyncDispose](): Promise<void> {
 		try {
 			await Promise.all(this.hosts.map(host => host.destroy()));
 		} finally {
-			// Its process would keep the test's from ending.
+			// The bridge's init process would keep the test process from exiting.
 			await this.#network.namespaces.end();
 		}
 		await rm(this.directory, {recursive: true, force: true});

@@ -1,4 +1,4 @@
-/** A hekafsd over a local directory, with every path and port its own, for tests of one machine. */
+/** Runs hekafsd over a local directory, with private paths and ports, for single-machine tests. */
 import {type ChildProcess, spawn} from 'node:child_process';
 import {existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -13,22 +13,23 @@ interface Ended {
 	readonly signal: NodeJS.Signals | null;
 }
 
-/** A running (or ended) hekafsd of a test. */
+/** A hekafsd process started by a test. It may have exited. */
 export interface Running {
 	readonly child: ChildProcess;
-	/** What it has written so far, standard output and error together. */
+	/** Standard output and standard error so far, interleaved. */
 	readonly output: () => string;
 	readonly ended: Promise<Ended>;
 }
 
 interface HowToStart {
-	/** Stands before node, as `setpriv …` does. */
+	/** Command prefix that precedes `node`, such as `setpriv`. */
 	readonly prefix?: readonly string[];
 	readonly env?: Readonly<Record<string, string>>;
-	/** hekafsd.js of another build. */
+	/** Path of the hekafsd.js of another build. */
 	readonly program?: string;
 }
 
+/** The temporary directories of one local hekafsd and the processes started on them. Disposal removes both. */
 export class LocalDaemon implements AsyncDisposable {
 	readonly directory = mkdtempSync(path.join(tmpdir(), 'hekafs-daemon-'));
 	readonly backing = path.join(this.directory, 'backing');
@@ -41,6 +42,7 @@ export class LocalDaemon implements AsyncDisposable {
 		mkdirSync(this.backing);
 	}
 
+	/** Returns the daemon's command-line flags. `overrides` maps a flag to its value. */
 	flags(over: Readonly<Record<string, string>> = {}): readonly string[] {
 		const flags = {
 			'--backend': `local:${this.backing}`,
@@ -55,7 +57,7 @@ export class LocalDaemon implements AsyncDisposable {
 		return Object.entries(flags).flat();
 	}
 
-	/** Starts without waiting. */
+	/** Starts hekafsd without waiting for it to mount. */
 	spawn(
 		over: Readonly<Record<string, string>> = {},
 		{prefix = [], env = {}, program = hekafsdPath}: HowToStart = {},
@@ -67,7 +69,7 @@ export class LocalDaemon implements AsyncDisposable {
 			stream.setEncoding('utf8').on('data', (text: string) => parts.push(text));
 		const ended = new Promise<Ended>(resolve => {
 			child.once('close', (exitCode, signal) => resolve({exitCode, signal}));
-			// The anchor of one that was killed keeps its output open, too.
+			// After SIGKILL the state holder keeps the output pipes open, so `close` does not fire.
 			child.once('exit', (exitCode, signal) => {
 				if (signal === 'SIGKILL') resolve({exitCode, signal});
 			});
@@ -77,28 +79,32 @@ export class LocalDaemon implements AsyncDisposable {
 		return running;
 	}
 
-	/** Starts and waits until it says that the overlay is mounted. */
+	/**
+	 * Starts hekafsd and waits until it logs that the overlay is mounted.
+	 * @throws Error with the daemon's output if it exits instead.
+	 */
 	async start(over: Readonly<Record<string, string>> = {}, how?: HowToStart): Promise<Running> {
 		const running = this.spawn(over, how);
 		let hasEnded = false;
 		void running.ended.then(() => (hasEnded = true));
 		await waitFor(() => Promise.resolve(running.output().includes('hekafsd: mounted') || hasEnded), {
-			what: `hekafsd is mounted; it said: ${running.output()}`,
+			what: `hekafsd is mounted; output: ${running.output()}`,
 		});
-		if (running.child.exitCode !== null) throw new Error(`hekafsd ended: ${running.output()}`);
+		if (running.child.exitCode !== null) throw new Error(`hekafsd exited: ${running.output()}`);
 		return running;
 	}
 
-	/** A command in a child process, which alone may touch the mount. */
+	/** Runs a command in a child process. The test process itself must not access the mount. */
 	async exec(argv: readonly string[], options?: CommandOptions): Promise<CommandResult> {
 		return runCommand([], argv, options);
 	}
 
+	/** Runs a shell script with the mount point as $1. */
 	async shell(line: string, options?: CommandOptions): Promise<CommandResult> {
 		return this.exec(['sh', '-c', line, 'sh', this.mountpoint], options);
 	}
 
-	/** The command line of hfs_config for this daemon. */
+	/** Returns the `hfs_config` command line that addresses this daemon. */
 	hfsCommand(...args: readonly string[]): readonly string[] {
 		return [process.execPath, hfsConfigPath, '--run', this.run, ...args];
 	}
@@ -107,7 +113,9 @@ export class LocalDaemon implements AsyncDisposable {
 		return this.exec(this.hfsCommand(...args));
 	}
 
-	/** Type of what is mounted at the mount point, from the mount table; undefined when nothing is. */
+	/**
+	 * Returns the filesystem type at the mount point according to the mount table, or undefined if nothing is mounted.
+	 */
 	mountedType(): string | undefined {
 		const line = readFileSync('/proc/self/mountinfo', 'utf8')
 			.split('\n')
@@ -115,7 +123,7 @@ export class LocalDaemon implements AsyncDisposable {
 		return line?.split(' - ')[1]?.split(' ')[0];
 	}
 
-	/** Ends every daemon of this test. */
+	/** Stops every daemon started here, with SIGKILL if SIGTERM times out. */
 	async stop(): Promise<void> {
 		for (const {child, ended} of this.#running) {
 			if (child.exitCode === null && child.signalCode === null) {
@@ -127,7 +135,7 @@ export class LocalDaemon implements AsyncDisposable {
 		}
 	}
 
-	/** Ends what a killed hekafsd has left for the next one: its mount is dead then. */
+	/** Kills the state holder that a killed hekafsd left behind, which disconnects its mount. */
 	#endAnchor(): void {
 		const file = path.join(this.run, 'anchor.json');
 		if (!existsSync(file)) return;

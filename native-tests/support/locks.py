@@ -1,18 +1,18 @@
-"""Holds locks while others try to get them.
+"""Holds file locks, or competes for them.
 
 locks.py hold DIRECTORY
-    Takes a lock of each kind, says "held", and writes to each of the files again and again. Prints "KIND EBADFD S" once for each whose
-    lock is lost: S is when the last write began that went well, in seconds of a clock that all programs share.
+    Takes one lock of each kind, prints "held" and writes to each file repeatedly. Prints "KIND EBADFD S" once for each lost lock,
+    where S is the start of the last successful write, in seconds of the monotonic clock.
 locks.py rival DIRECTORY
-    Tries again and again, without waiting, to get what excludes those locks. Prints "KIND had S" whenever it does: when
-    that was, by the same clock.
+    Repeatedly tries to take the conflicting locks without blocking. Prints "KIND had S" on each success, where S is the time on
+    the same clock.
 locks.py wait DIRECTORY KIND
-    Says "waiting", waits for what excludes that lock, prints "KIND had".
+    Prints "waiting", blocks until it gets the conflicting lock, and prints "KIND had".
 """
 import errno, fcntl, os, sys, time
 
 EX, SH, NB = fcntl.LOCK_EX, fcntl.LOCK_SH, fcntl.LOCK_NB
-# How the holder locks, and who must not get in between: of ranges one that only touches it.
+# For each kind: the holder's lock and a conflicting one. Conflicting ranges overlap by one byte.
 KINDS = {
     'flock': (lambda fd, nb: fcntl.flock(fd, EX | nb), lambda fd, nb: fcntl.flock(fd, SH | nb)),
     'flock-shared': (lambda fd, nb: fcntl.flock(fd, SH | nb), lambda fd, nb: fcntl.flock(fd, EX | nb)),
@@ -28,7 +28,7 @@ def say(*words):
 
 
 def rounds(least):
-    """Rests between two rounds: `least` seconds, or longer on a busy machine, where the servers need the processors."""
+    """Sleeps `least` seconds between rounds, or longer on a busy machine, to leave CPU time for the servers."""
     while True:
         began = time.monotonic()
         yield
@@ -52,7 +52,7 @@ def hold(directory):
                 os.pwrite(fd, b'held', 0)
                 written[kind] = began
             except OSError as error:
-                # Others say that nobody can write just now, and nothing of the lock.
+                # Other errors mean that writes are unavailable for now, not that the lock is lost.
                 if error.errno == errno.EBADFD:
                     say(kind, errno.errorcode[error.errno], written.get(kind, 0))
                     del files[kind]
@@ -81,7 +81,7 @@ def wait(directory, kind):
             KINDS[kind][1](fd, 0)
             break
         except OSError as error:
-            # Nobody gives locks without a quorum.
+            # ENOLCK: no lock is granted without quorum.
             if error.errno != errno.ENOLCK and (error.errno != errno.EIO or 'EIO_IS_ALLOWED' not in os.environ):
                 raise
             time.sleep(0.1)

@@ -1,10 +1,10 @@
-/** Reads `/proc`: which processes run in a pid namespace, and under which number each is known inside and outside. */
+/** Reads `/proc` to list the processes of a PID namespace, with their PIDs inside and outside of it. */
 import {readdirSync, readFileSync, readlinkSync} from 'node:fs';
 
 export interface MachineProcess {
-	/** Number in the pid namespace of the process itself. */
+	/** PID in the process's own namespace. */
 	readonly pid: number;
-	/** Number on the machine, which is the one that `process.kill` takes. */
+	/** PID in the machine's namespace, as `process.kill` needs it. */
 	readonly outsidePid: number;
 	/** State letter of proc(5): R running, S sleeping, D blocked, T stopped, Z zombie. */
 	readonly state: string;
@@ -15,22 +15,22 @@ const readOrNull = <T>(read: () => T): T | null => {
 	try {
 		return read();
 	} catch {
-		return null; // The process ended while we looked.
+		return null; // The process has exited.
 	}
 };
 
 const numericNames = (directory: string): number[] =>
 	(readOrNull(() => readdirSync(directory)) ?? []).filter(name => /^\d+$/.test(name)).map(Number);
 
-/** The identity of the pid namespace of a process, like `pid:[4026532278]`; null when the process is gone. */
+/** Returns the PID namespace of a process, such as `pid:[4026532278]`, or null if the process has exited. */
 export const pidNamespaceOf = (outsidePid: number): string | null =>
 	readOrNull(() => readlinkSync(`/proc/${outsidePid}/ns/pid`));
 
-/** One process, or null when it is gone. */
+/** Reads a process's entry in `/proc`. Returns null if the process has exited. */
 export const processOf = (outsidePid: number): MachineProcess | null =>
 	readOrNull(() => {
 		const status = readFileSync(`/proc/${outsidePid}/status`, 'utf8');
-		// NSpid lists the numbers from the outermost namespace to the innermost one (proc(5), since Linux 4.1).
+		// NSpid lists the PIDs from the outermost namespace to the innermost (proc(5), since Linux 4.1).
 		const inside = /^NSpid:.*?(\d+)$/m.exec(status)?.[1];
 		const commandLine = readFileSync(`/proc/${outsidePid}/cmdline`, 'utf8');
 		return {
@@ -41,7 +41,7 @@ export const processOf = (outsidePid: number): MachineProcess | null =>
 		};
 	});
 
-/** A line for each thread: its state and where in the kernel it is. */
+/** Describes a process for diagnostics, with one line per thread: its state and the top of its kernel stack. */
 export const whatItWaitsFor = ({outsidePid, argv}: MachineProcess): string => {
 	const threads = numericNames(`/proc/${outsidePid}/task`).map(thread => {
 		const read = (name: string): string =>
@@ -51,17 +51,17 @@ export const whatItWaitsFor = ({outsidePid, argv}: MachineProcess): string => {
 	return [`${outsidePid} ${argv.join(' ').slice(0, 120)}`, ...threads].join('\n');
 };
 
-/** Every process of the pid namespace; zombies are included, their `argv` is empty text. */
+/** Lists the processes of a PID namespace. Zombies are included, with an empty command line. */
 export const processesIn = (pidNamespace: string): MachineProcess[] =>
 	numericNames('/proc')
 		.filter(pid => pidNamespaceOf(pid) === pidNamespace)
 		.map(processOf)
 		.filter(found => found !== null);
 
-/** Numbers of the children of a process, as seen on the machine. */
+/** Lists the PIDs of a process's children, in the machine's namespace. */
 export const childrenOf = (outsidePid: number): number[] =>
 	numericNames('/proc').filter(pid => {
-		// The parent is the second field after the program's name, which stands in parentheses (proc(5), stat).
+		// The parent PID is the second field after the parenthesized command name (proc(5), stat).
 		const stat = readOrNull(() => readFileSync(`/proc/${pid}/stat`, 'utf8'));
 		return stat !== null && Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[1]) === outsidePid;
 	});

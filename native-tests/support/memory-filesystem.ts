@@ -1,4 +1,4 @@
-/** A tiny filesystem in shared memory, as a worker module: enough to prove what the FUSE layer promises. */
+/** A worker module with a minimal filesystem in shared memory, for testing the FUSE layer. */
 import {workerData} from 'node:worker_threads';
 import type {AttrReply, Entry, FilesystemOps, Name} from '../../src/fuse/filesystem.ts';
 import {serve} from '../../src/fuse/serve.ts';
@@ -17,7 +17,7 @@ const data = new Uint8Array(user.data);
 const NODES = {root: 1, local: 2, plain: 3, counter: 4, data: 5, appearing: 6, hang: 7} as const;
 type NodeName = keyof typeof NODES;
 const HOUR_MS = 3_600_000;
-/** `data` has some, or the kernel would ask for its attributes at every read(2). */
+/** `data` needs a nonzero timeout, or the kernel would send GETATTR for every read(2). */
 const attrTimeoutMs = (nodeid: number): number =>
 	nodeid === NODES.counter ? HOUR_MS : nodeid === NODES.data ? 1000 : 0;
 const nameOf = (nodeid: number): NodeName | undefined =>
@@ -52,7 +52,7 @@ const entry = (nodeid: number): Entry => ({
 	entryTimeoutMs: nodeid === NODES.counter ? HOUR_MS : 0,
 });
 
-/** Waits as a system call on a dead backing would, until the test lets go. */
+/** Blocks like a system call on an unresponsive backing, until the test releases it. */
 const hang = (): void => {
 	Atomics.add(cells, CELL.hung, 1);
 	while (Atomics.load(cells, CELL.hanging) === 1) Atomics.wait(cells, CELL.hanging, 1);
@@ -143,7 +143,7 @@ const ops: FilesystemOps = {
 	lseek: () => BigInt(-ERRNO.EINVAL),
 	copyFileRange: unsupported,
 	getlk: unsupported,
-	// Somebody else has them all.
+	// Every lock appears to be held by another owner.
 	setlk: () => -ERRNO.EAGAIN,
 	undo: () => void Atomics.add(cells, CELL.undone, 1),
 };

@@ -1,4 +1,4 @@
-/** Mounts the in-memory filesystem for the length of a test, and looks at what it leaves. */
+/** Mounts the in-memory filesystem for the duration of a test. */
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
@@ -10,6 +10,7 @@ import {CELL, createMemoryState} from './memory-state.ts';
 export const isMounted = (mountpoint: string): boolean =>
 	fs.readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
+/** Waits for the children and returns their exit codes. */
 export const exitCodes = (children: readonly RunningChild[]): Promise<readonly (number | null)[]> =>
 	Promise.all(children.map(async c => (await c.result).code));
 
@@ -20,10 +21,11 @@ export interface Fixture {
 	readonly session: Session;
 	readonly cells: Int32Array;
 	readonly problems: string[];
+	/** Unblocks all hung operations and lets later ones pass. */
 	readonly release: () => void;
 }
 
-/** Unmounts after `body`, also when it fails. */
+/** Mounts the filesystem, runs `body` and unmounts, even if `body` fails. */
 export const withMount = async (
 	t: ExecutionContext,
 	options: Partial<SessionOptions>,

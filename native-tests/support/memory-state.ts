@@ -1,11 +1,12 @@
-/** What the in-memory filesystem of the tests shares between its threads and the test: cells of one shared buffer. */
+/** State that the in-memory filesystem's threads share with the test. */
 
+/** Indexes into the shared Int32Array. */
 export const CELL = {
-	/** 1: operations on names that begin with `hang` wait until this is 0. */
+	/** While 1, operations on names that start with `hang` block. */
 	hanging: 0,
-	/** How many wait there now. */
+	/** Number of operations that are blocked. */
 	hung: 1,
-	/** The digit that `counter` holds. */
+	/** Size of the file `counter`. */
 	counter: 2,
 	/** Size of `data`. */
 	dataSize: 3,
@@ -23,10 +24,11 @@ export const DATA_CAPACITY = 4 << 20;
 export interface MemoryState {
 	readonly cells: SharedArrayBuffer;
 	readonly data: SharedArrayBuffer;
-	/** Looking `stuck` up opens this FIFO: a system call that nobody but the kernel can end. */
+	/** A lookup of `stuck` opens this FIFO, which blocks the thread inside the kernel. */
 	readonly fifo: string;
 }
 
+/** Allocates the shared state, with hanging enabled. */
 export const createMemoryState = (fifo = '/dev/null'): MemoryState => {
 	const state = {cells: new SharedArrayBuffer(4 * CELLS), data: new SharedArrayBuffer(DATA_CAPACITY), fifo};
 	new Int32Array(state.cells)[CELL.hanging] = 1;

@@ -10,20 +10,20 @@ import {
 import {waitFor} from './wait-for.ts';
 
 export interface Namespaces {
-	/** Number of the init process on the machine. */
+	/** PID of the init process in the machine's namespace. */
 	readonly initPid: number;
-	/** `nsenter` and its arguments that put a command into all the namespaces, working directory `/`. */
+	/** The `nsenter` prefix that runs a command in all the namespaces, with working directory `/`. */
 	readonly enter: readonly string[];
-	/** `nsenter` into the network namespace only: programs and `/proc` stay the machine's. */
+	/** The `nsenter` prefix for the network namespace only. The command sees the machine's files and `/proc`. */
 	readonly enterNetwork: readonly string[];
 	/** Whether init still runs. */
 	alive(): boolean;
 	processes(): MachineProcess[];
-	/** Kills everything inside with SIGKILL; returns when nothing is left, fails when something is. */
+	/** Kills every process inside with SIGKILL and waits until they are gone. Throws if one remains. */
 	end(): Promise<void>;
 }
 
-// Bash as init reaps the orphans that daemons leave. The set-up script sees the arguments as $1, $2 …
+// Bash as init reaps orphaned daemons.
 const INIT_LOOP = `
 echo ready
 exec >&- 2>&-
@@ -31,8 +31,11 @@ trap 'exit 0' TERM
 while :; do sleep 1000000 & wait $!; done`;
 
 /**
- * Starts namespaces whose init runs the bash text `setup` first and then waits for ever.
- * They end with the process that called this, however it ends: the parent-death signal kills `unshare`, and that kills init.
+ * Starts namespaces whose init runs a bash script and then sleeps. They never outlive the calling process: the
+ * parent-death signal kills `unshare`, which kills init.
+ * @param args Passed to `setup` as $1, $2 and so on.
+ * @param logFile Receives the standard error of `setup`.
+ * @throws Error if the setup fails.
  */
 export const startNamespaces = async (
 	setup: string,
@@ -62,7 +65,7 @@ export const startNamespaces = async (
 	const initPid = hasExited() ? undefined : childrenOf(unshare.pid!)[0];
 	const pidNamespace = initPid === undefined ? null : pidNamespaceOf(initPid);
 	if (initPid === undefined || pidNamespace === null) {
-		throw new Error(`the namespaces could not be set up; ${logFile} says why`);
+		throw new Error(`cannot set up the namespaces; see ${logFile}`);
 	}
 	return {
 		initPid,
@@ -71,13 +74,15 @@ export const startNamespaces = async (
 		alive: () => !hasExited() && pidNamespaceOf(initPid) === pidNamespace,
 		processes: () => processesIn(pidNamespace),
 		end: async () => {
-			// The kernel ends every process of a pid namespace before its init counts as dead (pid_namespaces(7)).
+			// The kernel kills every process in a PID namespace before its init is reaped (pid_namespaces(7)).
 			if (!hasExited() && pidNamespaceOf(initPid) === pidNamespace) process.kill(initPid, 'SIGKILL');
 			await waitFor(() => hasExited() && processesIn(pidNamespace).length === 0, {
 				what: `no process is left in ${pidNamespace}`,
 				intervalMs: 10,
 			}).catch((error: unknown) => {
-				throw new Error(`left:\n${processesIn(pidNamespace).map(whatItWaitsFor).join('\n')}`, {cause: error});
+				throw new Error(`remaining processes:\n${processesIn(pidNamespace).map(whatItWaitsFor).join('\n')}`, {
+					cause: error,
+				});
 			});
 			await ended;
 		},

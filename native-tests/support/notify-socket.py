@@ -1,6 +1,6 @@
-"""A service manager's notify socket: prints each datagram as a line of JSON, with its sender (pid) and what is mounted then.
+"""Emulates a service manager's notify socket. Prints each datagram as a JSON line, with the sender's PID and the mount state.
 
-Usage: notify-socket.py SOCKET MOUNTPOINT. SOCKET begins with @ for a name of the abstract namespace. Prints "bound" first.
+Usage: notify-socket.py SOCKET MOUNTPOINT. A leading @ in SOCKET selects the abstract namespace. Prints "bound" first.
 """
 import json
 import socket

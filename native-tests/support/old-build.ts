@@ -11,7 +11,11 @@ const GIT_OPTIONS = ['-c', 'safe.directory=*', '-C', repositoryPath];
 export const hasOldCommit = (): boolean =>
 	spawnSync('git', [...GIT_OPTIONS, 'cat-file', '-e', `${OLD_COMMIT}^{commit}`]).status === 0;
 
-/** @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's `node_modules`. */
+/**
+ * Builds `OLD_COMMIT`.
+ * @param directory An empty directory. Afterwards it has `package.json` and `dist/bin`, and shares the clone's
+ *   `node_modules`.
+ */
 export const buildOldCommit = async (directory: string): Promise<void> => {
 	await runOrThrow([], ['git', ...GIT_OPTIONS, 'archive', '--output', `${directory}/source.tar`, OLD_COMMIT]);
 	const build =

@@ -1,9 +1,9 @@
-/** A hekafsd of another version, made from this one. */
+/** Derives a hekafsd from the current build that behaves like another version. */
 import {cpSync, readdirSync, readFileSync, symlinkSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {hekafsdPath, repositoryPath} from './programs.ts';
 
-/** Copies the programs to a directory. @returns its hekafsd.js */
+/** Copies the built programs to a directory and returns the path of the new hekafsd.js. */
 export const copyBuild = (directory: string): string => {
 	const bin = path.join(directory, 'dist', 'bin');
 	cpSync(path.dirname(hekafsdPath), bin, {recursive: true});
@@ -12,7 +12,7 @@ export const copyBuild = (directory: string): string => {
 	return path.join(bin, 'hekafsd.js');
 };
 
-/** Gives a copy another layout of its memory, and another form of what it leaves to the next one. */
+/** Patches a copied build so that its shared memory layout and handover format count as incompatible. */
 export const makeIncompatible = (program: string): void => {
 	const bin = path.dirname(program);
 	for (const name of readdirSync(bin)) {
@@ -22,7 +22,7 @@ export const makeIncompatible = (program: string): void => {
 	}
 };
 
-/** Has a copy run some JavaScript before all else. */
+/** Inserts JavaScript at the start of a copied program, after the shebang line. */
 export const prepend = (program: string, code: string): void =>
 	writeFileSync(
 		program,

@@ -1,5 +1,5 @@
 /**
- * A program for the tests: mounts an overlay over a local directory and obeys commands on standard input, one JSON value
+ * Test program that mounts an overlay over a local directory and executes commands from standard input, one JSON value
  * per line: `{"do": "open" | "refuse" | "switch" | "degrade" | "switchTo" | "detach" | "publish" | "fileChanged" | "nameChanged" |
  * "repeat" | "stats" | "unmount"}`.
  * Each is answered by one line on standard output.

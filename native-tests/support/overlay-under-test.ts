@@ -1,4 +1,4 @@
-/** A mounted overlay over a fresh local directory, in a process of its own, and shells to use it from. */
+/** Mounts an overlay in a separate process and runs shell scripts against it. */
 import {spawn, type ChildProcessWithoutNullStreams} from 'node:child_process';
 import {chmodSync, mkdtempSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -10,7 +10,7 @@ import {type Deadlines} from '../../src/overlay/deadlines.ts';
 import {type ChildResult, run} from './child.ts';
 import {PATIENCE_MS, waitFor} from './wait-for.ts';
 
-/** What scripts/bundle.sh makes of overlay-process.ts. */
+/** The bundle that scripts/bundle.sh builds from overlay-process.ts. */
 const PROGRAM = fileURLToPath(new URL('../bin/overlay-process.mjs', import.meta.url));
 
 export interface OverlayStatsAnswer {
@@ -21,25 +21,29 @@ export interface OverlayStatsAnswer {
 	readonly workers: number;
 	readonly generation: number;
 	readonly inFlightMutations: number;
-	/** Read from the kernel so far. */
+	/** Number of FUSE requests read so far. */
 	readonly requests: number;
 	readonly words: readonly string[];
 	readonly problems: readonly string[];
 }
 
 export interface OverlayUnderTest {
-	/** The overlay's mount point. Touch it from `sh` only. */
+	/** The overlay's mount point. Access it only from child processes. */
 	readonly mnt: string;
-	/** Of the process that serves the mount. */
+	/** PID of the process that serves the mount. */
 	readonly pid: number;
 	/** The backing directory; the test may use it directly. */
 	readonly back: string;
-	/** Gives a command to the process that serves the mount. */
+	/** Sends a command to the process that serves the mount and returns its reply. */
 	readonly tell: (command: Readonly<Record<string, unknown>> & {readonly do: string}) => Promise<unknown>;
 	readonly stats: () => Promise<OverlayStatsAnswer>;
-	/** Runs a shell script with `$M` (mount point) and `$B` (backing) set; never fails by itself. */
+	/** Runs a shell script with `$M` (mount point) and `$B` (backing) set. Failure is reported in the result. */
 	readonly sh: (script: string, timeoutMs?: number) => Promise<ChildResult>;
-	/** Runs a shell script with `set -eu` and fails the test when it fails. `fails COMMAND` says that one must fail. @returns its output, trimmed */
+	/**
+	 * Runs a shell script with `set -eu` and fails the test if it fails. In the script, `fails COMMAND` asserts that a
+	 * command fails.
+	 * @returns The trimmed standard output.
+	 */
 	readonly ok: (script: string, timeoutMs?: number) => Promise<string>;
 }
 
@@ -49,11 +53,11 @@ export interface StartOptions {
 	/** Leaves the gate closed and no backing attached. */
 	readonly detached?: boolean;
 	readonly deadlines?: Deadlines;
-	/** Lies below: an existing directory, which stays. Without it: a fresh local one. */
+	/** An existing backing directory, which is not removed afterwards. Default: a temporary local directory. */
 	readonly backing?: string;
 }
 
-/** The codes from 126 on say that the command did not run, or was killed. */
+/** Exit codes of 126 and above mean that the command did not run or was killed. */
 const FAILS = `fails() {
 	local code=0
 	"$@" || code=$?
@@ -65,7 +69,7 @@ const NEGATED = /(^|;)\s*! /m;
 const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
-/** One answer for each line that is written. */
+/** Returns a function that reads the overlay process's next reply. */
 const commander = (child: ChildProcessWithoutNullStreams): (() => Promise<unknown>) => {
 	const waiting: ((line: string | undefined) => void)[] = [];
 	const early: string[] = [];
@@ -85,14 +89,17 @@ const commander = (child: ChildProcessWithoutNullStreams): (() => Promise<unknow
 				waiting.push(resolve);
 				setTimeout(() => resolve(undefined), PATIENCE_MS).unref();
 			}));
-		if (line === undefined) throw new Error('the overlay process does not answer');
+		if (line === undefined) throw new Error('the overlay process does not respond');
 		const answer = JSON.parse(line) as {readonly value?: unknown; readonly error?: string};
 		if (answer.error !== undefined) throw new Error(answer.error);
 		return answer.value;
 	};
 };
 
-/** Mounts, runs the body, unmounts; checks that nothing stays and that the overlay had no problems. */
+/**
+ * Mounts an overlay, runs `body` and unmounts. Asserts that the overlay reported no problem and wrote nothing to
+ * standard error.
+ */
 export const withOverlay = async (
 	t: ExecutionContext,
 	body: (overlay: OverlayUnderTest) => Promise<void>,
@@ -101,7 +108,7 @@ export const withOverlay = async (
 	const base = mkdtempSync(join(tmpdir(), 'hekafs-overlay-'));
 	const mnt = join(base, 'mnt');
 	const back = backing ?? join(base, 'back');
-	// Other users than root take part.
+	// Tests also run as unprivileged users.
 	chmodSync(base, 0o755);
 	mkdirSync(mnt);
 	if (backing === undefined) mkdirSync(back);
@@ -128,7 +135,7 @@ export const withOverlay = async (
 		if (NEGATED.test(script)) throw new Error(`write "fails COMMAND" for "! COMMAND": ${script}`);
 		const result = await sh(`set -eu; ${FAILS}; ${script}`, timeoutMs);
 		if (result.code !== 0 || result.timedOut) {
-			const how = result.timedOut ? 'did not end' : `ended with ${String(result.code)}`;
+			const how = result.timedOut ? 'timed out' : `exited with ${String(result.code)}`;
 			t.fail(`${script}\n${how}: ${result.stdout}\n${result.stderr}\n${errors}`);
 		}
 		return result.stdout.trim();

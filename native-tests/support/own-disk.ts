@@ -1,6 +1,6 @@
 /**
- * A disk of its own for what hekafsd and the brick of a host write: it can be full, and it can lose its power. It is an image file with
- * a filesystem, and outlives a power-off.
+ * Puts a host's hekafsd state and brick on a loop device, to simulate a full disk or a power cut. The image survives a
+ * power-off.
  */
 import {run} from './child.ts';
 import {type Cluster, untilSentinel} from './cluster.ts';
@@ -12,12 +12,15 @@ const FILLING = `${DIRECTORY}/filling`;
 
 type DiskFilesystem = 'ext4' | 'xfs';
 
-// Filesystems write by themselves what nobody has synced, ext4 after 5 s. Here they don't, so that a test can't pass by luck.
+// ext4 commits unsynced data after 5 s by default. The long interval keeps a test from passing by luck.
 const MOUNT_OPTIONS: Record<DiskFilesystem, string> = {ext4: 'loop,commit=300', xfs: 'loop'};
 
-/** To be called before each start of hekafsd; harmless when it is mounted. The power may have been cut since. */
+/**
+ * Mounts the host's disk, creating it on first use. Call before each start of hekafsd; does nothing if it is mounted.
+ */
 export const mountDisk = async (host: Host, filesystem: DiskFilesystem): Promise<void> => {
-	// A copy holds what the device was given, and the old device may still be about to go.
+	// Mounts a copy of the image, because the old loop device may not have been released yet. The copy has all that
+	// reached the device.
 	await host.shell(
 		`[ $(stat -c %d ${DIRECTORY}) = $(stat -c %d /srv) ] || exit 0
 		if [ -e ${IMAGE} ]; then cp --sparse=always ${IMAGE} ${IMAGE}.copy && mv ${IMAGE}.copy ${IMAGE}
@@ -28,8 +31,8 @@ export const mountDisk = async (host: Host, filesystem: DiskFilesystem): Promise
 
 export const mountOwnDisk = async (host: Host): Promise<void> => mountDisk(host, 'ext4');
 
-// EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN are one number. Flag 2: without writing the log, as when the power is gone.
-// Only ever on a loop device (major number 7): never the machine's own disk.
+// EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN are the same ioctl. Flag 2 skips flushing the log, as in a power cut. The
+// script accepts only loop devices (major number 7), so it cannot shut down the machine's own disk.
 const SHUT_DOWN = `import fcntl, os, signal, struct, sys, time
 disks = [os.open(path, os.O_RDONLY) for path in sys.argv[2:]]
 if any(os.major(os.fstat(disk).st_dev) != 7 for disk in disks): sys.exit('not all are on disks of their own')
@@ -40,8 +43,8 @@ time.sleep(0.02)
 for disk in disks: fcntl.ioctl(disk, 0x8004587d, struct.pack('I', 2))`;
 
 /**
- * Ends all programs, then the disks: what these were not given by then is lost. In the other order a program could tell what a dead disk has
- * answered. Then the hosts are switched off.
+ * Simulates a power cut: kills all processes, shuts down the disks so that unsynced data is lost, and powers the hosts
+ * off. The processes go first so that none of them can pass on an error from a dead disk.
  */
 export const cutPower = async (hosts: readonly Host[]): Promise<void> => {
 	const disks = hosts.map(({namespaces}) => `/proc/${namespaces.initPid}/root${DIRECTORY}`);
@@ -54,11 +57,14 @@ export const cutPower = async (hosts: readonly Host[]): Promise<void> => {
 		)
 		.join(' ');
 	const {code, stderr} = await run('python3', ['-c', SHUT_DOWN, pids, ...disks]);
-	if (code !== 0) throw new Error(`the power could not be cut: ${stderr}`);
+	if (code !== 0) throw new Error(`cannot cut the power: ${stderr}`);
 	await Promise.all(hosts.map(async host => host.powerOff()));
 };
 
-/** Returns when all nodes are healthy. @param whenHealthy is called for each of them as soon as it is */
+/**
+ * Powers hosts on, starts their daemons and waits until all nodes of the cluster are healthy.
+ * @param onHealthy Called for each node as soon as it is healthy.
+ */
 export const switchOn = async (
 	cluster: Cluster,
 	hosts: readonly Host[],
@@ -79,7 +85,11 @@ export const switchOn = async (
 
 const AS_CUT = '/mnt/as-cut';
 
-/** Runs a line of shell in the directory that `path` (below hekafsd's own) would be, were the power cut now. @returns its output */
+/**
+ * Runs a shell script on a snapshot of the disk, which shows what would survive a power cut now.
+ * @param path Working directory, relative to `/var/lib/hekafs`.
+ * @returns The script's standard output.
+ */
 export const ifCutNow = async (host: Host, path: string, line: string): Promise<string> =>
 	host.shell(
 		`mkdir -p ${AS_CUT} && cp --sparse=always ${IMAGE} ${IMAGE}.cut &&
@@ -87,14 +97,16 @@ export const ifCutNow = async (host: Host, path: string, line: string): Promise<
 		{ (cd ${AS_CUT}/${path} && { ${line}; }); result=$?; umount ${AS_CUT} && rm ${IMAGE}.cut && exit $result; }`,
 	);
 
+/** Fills the host's disk completely. */
 export const fillDisk = async (host: Host): Promise<void> => {
-	// The last blocks are smaller than what cat writes at a time.
+	// dd fills the last blocks, which are smaller than one write of cat.
 	const line = `cat /dev/zero > ${FILLING}; dd if=/dev/zero bs=1k oflag=append conv=notrunc of=${FILLING}`;
 	await host.exec(['sh', '-c', line]);
 };
 
+/** Undoes `fillDisk`. */
 export const makeRoom = async (host: Host): Promise<void> => {
 	await host.run(['rm', FILLING]);
-	// Or it would be back after a power cut.
+	// Without the sync, the file would reappear after a power cut.
 	await host.run(['sync', '-f', DIRECTORY]);
 };

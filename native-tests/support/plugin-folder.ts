@@ -1,4 +1,4 @@
-/** A folder of validators and hooks for a daemon of a test. */
+/** A directory of validators and hooks for a test's daemon. */
 import {chmodSync, mkdirSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type LocalDaemon, type Running} from './local-daemon.ts';
@@ -16,12 +16,18 @@ export class PluginFolder {
 		return {'--plugins': this.directory};
 	}
 
-	/** A validator in JavaScript for these patterns. @param body of a function that is given `file` */
+	/**
+	 * Writes a JavaScript validator.
+	 * @param patterns Globs of the paths that it validates.
+	 * @param body Body of an async function with the parameter `file`.
+	 * @param head Code at the top of the module, such as imports.
+	 */
 	validator(name: string, patterns: readonly string[], body: string, head = ''): void {
 		const text = `${head}\nexport const paths = ${JSON.stringify(patterns)};\nexport default async file => {\n${body}\n};\n`;
 		this.file(name, text);
 	}
 
+	/** Writes a plugin file, creating its parent directories. */
 	file(name: string, text: string, mode = 0o644): void {
 		const file = path.join(this.directory, name);
 		mkdirSync(path.dirname(file), {recursive: true});
@@ -34,10 +40,10 @@ export class PluginFolder {
 	}
 }
 
-/** Waits until the daemon has said it. */
+/** Waits until the daemon's output contains the text or matches the pattern. */
 export const untilSaid = async (running: Running, text: string | RegExp): Promise<void> => {
 	await waitFor(
 		() => (typeof text === 'string' ? running.output().includes(text) : text.test(running.output())),
-		{what: `hekafsd says ${String(text)}; it said: ${running.output()}`},
+		{what: `hekafsd logs ${String(text)}; output: ${running.output()}`},
 	);
 };

@@ -1,7 +1,7 @@
-"""Does each thing of the table in a directory of its own and prints what came of it, one JSON object: {name: answer}.
+"""Runs each POSIX test case in a separate directory and prints the results as one JSON object: {name: result}.
 
-Run in two filesystems the two outputs can be compared: an answer is a value or the name of an errno, and nothing in it
-depends on the time, the inode number or the name of the directory. Needs root; takes the directory as its argument.
+The outputs for two filesystems can be compared: a result is a value or an errno name, and does not depend on the time, inode
+numbers or the directory's name. Needs root. The argument is the directory to run in.
 """
 import ctypes, errno, fcntl, json, mmap, os, signal, socket, stat, struct, sys, time
 
@@ -19,7 +19,7 @@ def case(function):
 
 
 def attempt(call, *args, **options):
-    """What the call returns, or the name of its errno."""
+    """Returns the call's result, or the name of its errno."""
     try:
         return call(*args, **options)
     except OSError as error:
@@ -28,8 +28,8 @@ def attempt(call, *args, **options):
 
 def soon(call):
     """
-    What the call answers once it is not EAGAIN any more, or EAGAIN after two seconds. For locks that ended with a
-    descriptor: FUSE tells the filesystem of the last close by RELEASE, which close(2) does not wait for.
+    Retries the call for up to two seconds while it returns EAGAIN. Needed for locks that are released by closing a
+    descriptor: FUSE reports the last close with RELEASE, which close(2) does not wait for.
     """
     end = time.monotonic() + 2
     while (answer := call()) == 'EAGAIN' and time.monotonic() < end:
@@ -62,7 +62,7 @@ def read(path='f'):
 
 
 def as_user(function, uid=USER, gid=GROUP, groups=(), umask=0o022):
-    """Runs the function in a child with that identity; gives its answer."""
+    """Runs the function in a child process with these credentials and returns its result."""
     reading, writing = os.pipe()
     pid = os.fork()
     if pid == 0:
@@ -124,7 +124,7 @@ def copy_into(path):
         return with_fd(path, os.O_WRONLY, lambda fd: os.copy_file_range(source.fileno(), fd, 4))
 
 
-# Set-id bits: a change of the content by somebody without CAP_FSETID takes them away.
+# Set-ID bits are cleared when a process without CAP_FSETID changes the content.
 
 CHANGES = {
     'nothing': lambda: None,
@@ -143,19 +143,19 @@ CHANGES = {
 }
 
 
-def set_id_case(name, change, bits, who):
+def set_id_case(name, change, bits, run_as):
     def run():
         make('source')
         make('f', b'c' * 5000, bits, (OTHER, GROUP))
         if change is None:
             fd = os.open('f', os.O_WRONLY)
             os.chmod('f', bits)
-            answer = attempt(who, lambda: os.write(fd, b'x'))
+            answer = attempt(run_as, lambda: os.write(fd, b'x'))
             os.close(fd)
         else:
-            answer = who(change)
+            answer = run_as(change)
         return [answer, mode(), os.stat('f').st_size]
-    CASES[f'set-id bits {oct(bits)} after {name} by {who.__name__}'] = run
+    CASES[f'set-id bits {oct(bits)} after {name} by {run_as.__name__}'] = run
 
 
 def root(function):
@@ -168,8 +168,8 @@ def a_user(function):
 
 for change_name, change_call in CHANGES.items():
     for set_id_bits in (0o6777, 0o2666, 0o4766):
-        for who in (root, a_user):
-            set_id_case(change_name, change_call, set_id_bits, who)
+        for run_as in (root, a_user):
+            set_id_case(change_name, change_call, set_id_bits, run_as)
 
 
 @case
@@ -420,7 +420,7 @@ def fallocates():
     answers = []
     for how, offset, length in ((0, 0, 30000), (KEEP_SIZE, 0, 90000), (KEEP_SIZE | PUNCH_HOLE, 4096, 8192),
                                 (PUNCH_HOLE, 0, 10), (0, 0, 0), (0, -1, 10), (0, 1 << 62, 1 << 62)):
-        # Not st_blocks: how many blocks ext4 takes for the same request depends on what is free.
+        # Omits st_blocks: the number of blocks that ext4 allocates for a request depends on its free space.
         answers.append([how, attempt(fallocate, fd, how, offset, length), os.fstat(fd).st_size])
     data = os.pread(fd, 40000, 0)
     readable = os.open('f', os.O_RDONLY)
@@ -536,7 +536,7 @@ def unlinked_open_files():
     os.ftruncate(fd, 10)
     fallocate(fd, 0, 0, 50)
     answers += [os.fstat(fd).st_size, os.pread(fd, 5, 0).decode(), os.pwrite(fd, b'y', 60), os.fstat(fd).st_size, attempt(os.fsync, fd)]
-    # Of these GlusterFS does some.
+    # GlusterFS supports only some of these.
     answers += [attempt(os.fchmod, fd, 0o4600), attempt(os.fchown, fd, 12, 34), attempt(os.utime, fd, ns=(1, 2))]
     answers += [attempt(os.setxattr, fd, 'user.a', b'1'), attempt(os.getxattr, fd, 'user.a') == b'1']
     status = os.fstat(fd)
@@ -610,7 +610,7 @@ def sizes_of_terabytes():
     fd = os.open('f', os.O_CREAT | os.O_RDWR)
     size = 5 << 40
     os.ftruncate(fd, size)
-    # What the disk needs for the attributes of GlusterFS differs from file to file.
+    # The space for GlusterFS' xattrs varies between files.
     is_sparse = os.fstat(fd).st_blocks < 100
     answers = [os.fstat(fd).st_size, is_sparse, os.pwrite(fd, b'end', size - 3), os.pread(fd, 10, size - 5)[2:].decode()]
     answers += [os.lseek(fd, 0, os.SEEK_END), os.pread(fd, 3, 3 << 40) == b'\0\0\0', os.pread(fd, 3, size).decode()]

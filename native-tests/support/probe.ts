@@ -1,18 +1,18 @@
 /**
- * A program that does one thing to one path again and again and says in the end how it went:
- * `node probe.js stat|read|append PATH STOPFILE PAUSE-MS`: ends when STOPFILE exists, or after two minutes. `append` opens the file once, and
- * syncs each line, which is a number. Standard output: one ProbeReport.
+ * Repeats one operation on one path and prints a ProbeReport: `node probe.js stat|read|append PATH STOPFILE PAUSE-MS`.
+ * Stops when STOPFILE exists, or after two minutes. `append` opens the file once, then writes and syncs one numbered
+ * line per round.
  */
 import fs from 'node:fs';
 
 export interface ProbeReport {
-	/** How often each answer came: `ok` or an errno. */
+	/** Number of occurrences of each result: `ok` or an errno name. */
 	readonly answers: Readonly<Record<string, number>>;
-	/** Of `append`: the lines that were written and synced. */
+	/** For `append`: the lines that were written and synced. */
 	readonly acknowledged: readonly number[];
-	/** Of `append`: lines that failed after they were written, perhaps. */
+	/** For `append`: the lines whose write or sync failed. They may be in the file anyway. */
 	readonly failed: readonly number[];
-	/** Of `read`: the different contents, in the order in which they were first seen. */
+	/** For `read`: the distinct contents, in order of first appearance. */
 	readonly seen: readonly string[];
 	readonly p50Ms: number;
 	readonly p99Ms: number;

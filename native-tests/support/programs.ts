@@ -1,4 +1,4 @@
-/** Where the built programs are, as native tests start them. */
+/** Paths of the programs that native tests start. */
 import {fileURLToPath} from 'node:url';
 
 // This file runs as dist/native-tests/support/programs.js.
@@ -8,23 +8,26 @@ export const hekafsdPath = built('hekafsd.js');
 export const hfsConfigPath = built('hfs-config.js');
 /** Root of the clone. */
 export const repositoryPath = fileURLToPath(new URL('../../../', import.meta.url));
-/** What `scripts/other-gluster.sh` has fetched, to lie over /usr. */
+/** The files that `scripts/other-gluster.sh` downloaded, to be overlaid on /usr. */
 export const otherGlusterPath = fileURLToPath(new URL('../../../.other-gluster/usr', import.meta.url));
 export const crashWriterPath = fileURLToPath(new URL('./crash-writer.js', import.meta.url));
-/** A program of the tests: see native-tests/support/writer.ts. */
+/** See native-tests/support/writer.ts. */
 export const writerPath = fileURLToPath(new URL('./writer.js', import.meta.url));
-/** How long writer.js may take: it ends by itself after five minutes. */
+/** Timeout for writer.js, which exits by itself after five minutes. */
 export const WRITER_LIMIT_MS = 330_000;
-/** A program of the tests: see native-tests/support/probe.ts. */
+/** See native-tests/support/probe.ts. */
 export const probePath = fileURLToPath(new URL('./probe.js', import.meta.url));
-/** A program of the tests: see native-tests/checker/client.ts. */
+/** See native-tests/checker/client.ts. */
 export const checkerClientPath = fileURLToPath(new URL('../checker/client.js', import.meta.url));
-/** A program of the tests: see native-tests/support/locks.py. */
+/** See native-tests/support/locks.py. */
 export const locksPath = `${repositoryPath}/native-tests/support/locks.py`;
 export const userPath = `${repositoryPath}/native-tests/support/user.py`;
 
 const READ_ALL = '+dac_read_search';
-/** Before a command: runs it as nobody. He may read everything, since the clone may lie in root's home directory. */
+/**
+ * Command prefix that runs as the user `nobody`, with CAP_DAC_READ_SEARCH because the clone may be in root's home
+ * directory.
+ */
 export const asNobody: readonly string[] = [
 	'setpriv',
 	...['--reuid', '65534', '--regid', '65534', '--clear-groups'],

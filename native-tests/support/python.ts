@@ -1,4 +1,4 @@
-/** Programs of the tests that use a mount while hekafsd is replaced. */
+/** Starts the Python clients that use a mount while hekafsd is replaced. */
 import {type ChildProcess, spawn} from 'node:child_process';
 import {release} from 'node:os';
 import type {ExecutionContext} from 'ava';
@@ -8,7 +8,10 @@ const [major = 0, minor = 0] = release()
 	.split('.')
 	.map(part => Number.parseInt(part));
 
-/** The environment of user.py and locks.py where hekafsd is killed: before Linux 6.9 what was under way ends with EIO (docs/LIMITS.md). */
+/**
+ * Environment for user.py and locks.py when hekafsd gets killed. Before Linux 6.9, requests in flight fail with EIO
+ * (docs/LIMITS.md).
+ */
 export const WHILE_KILLED: Readonly<Record<string, string>> =
 	major > 6 || (major === 6 && minor >= 9) ? {} : {EIO_IS_ALLOWED: '1'};
 
@@ -20,11 +23,11 @@ export interface Program {
 
 interface PythonOptions {
 	readonly env?: Readonly<Record<string, string>>;
-	/** Stands before python3. */
+	/** Command prefix that precedes `python3`. */
 	readonly prefix?: readonly string[];
 }
 
-/** Starts python3, and waits for the word by which the program says that it has begun. It is killed when the test ends. */
+/** Starts a Python client and waits until it prints its ready line. The client is killed when the test ends. */
 export const startPython = async (
 	t: ExecutionContext,
 	argv: readonly string[],
@@ -41,7 +44,7 @@ export const startPython = async (
 		await ended;
 	});
 	await waitFor(() => /^(uses|held|tries|waiting)$/m.test(text) || child.exitCode !== null, {
-		what: `${argv.join(' ')} has begun`,
+		what: `${argv.join(' ')} is ready`,
 	});
 	return {child, output: () => text, ended};
 };

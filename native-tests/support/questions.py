@@ -1,7 +1,7 @@
-"""What a private mount asks its servers while files are changed through an overlay.
+"""Counts the operations that a private mount sends to its bricks while files are changed through an overlay.
 
 usage: questions.py PRIVATE-MOUNT DIRECTORY
-Prints one line of JSON: for each kind of change the questions by name, all times that it was done together.
+Prints one JSON line: for each kind of change, the count of each operation, summed over all repetitions.
 """
 
 import errno
@@ -11,14 +11,14 @@ import re
 import sys
 
 TIMES = 10
-# The translator that keeps the copies counts these when it is asked for one, and again when it makes it.
+# AFR counts these twice: when it receives the operation and when it performs it.
 COUNTED_TWICE = {"CREATE", "WRITE", "MKDIR", "RMDIR", "RENAME", "SETXATTR"}
 
 mount, directory = sys.argv[1:]
 
 
 def counted():
-    """What was asked since the last look."""
+    """Returns the operation counts since the previous call."""
     with open(f"{mount}/.meta/graphs/active/afr/profile") as file:
         text = file.read()
     found = re.findall(r"\.latency\.(\w+) = .* CNT:(\d+)", text)
@@ -52,7 +52,7 @@ def read(_name):
 
 
 def label(_name):
-    """What `ls -l` asks of each file beside its attributes; through a descriptor, so that no name is looked up."""
+    """Reads the xattr that `ls -l` reads for each file. Uses a descriptor to avoid a lookup."""
     try:
         os.getxattr(labelled, "security.selinux")
     except OSError as error:
@@ -67,7 +67,7 @@ with open(f"{mount}/.meta/measure_latency", "w") as file:
     file.write("1")
 answer = {}
 for change in (create, replace, directories, read, label):
-    # The first time something is asked that is known then.
+    # A warm-up run fills the caches.
     change(f"first-{change.__name__}")
     counted()
     for time in range(TIMES):

@@ -1,38 +1,39 @@
-"""One of several clients, on one node or several, that do the same things to the same names at the same moment.
+"""One of several clients, on one or more nodes, that operate on the same names concurrently.
 
-races.py race DIRECTORY WHO BEGIN ROUNDS
-    Begins at the given second of the clock. Prints {kind: [rounds that this client won]}; whoever compares the outputs of
-    all clients finds exactly one winner for each. WHO is a word, different for each client.
-races.py append DIRECTORY WHO BEGIN LINES
+CLIENT is a unique client name, and BEGIN the start time in seconds since the Unix epoch. OTHER is DIRECTORY as seen from another node.
+
+races.py race DIRECTORY CLIENT BEGIN ROUNDS
+    Prints {kind: [rounds that this client won]}. Across all clients, each round must have exactly one winner.
+races.py append DIRECTORY CLIENT BEGIN LINES
     Appends lines of different lengths to one file.
-races.py exclude DIRECTORY WHO BEGIN ROUNDS
-    Takes turns by flock and by fcntl locks. Prints how often somebody else was inside, too: {"flock": 0, "fcntl": 0}.
-races.py replace DIRECTORY WHO BEGIN ROUNDS
-    Takes turns by renaming a directory with an entry over an empty one, which is free again when the entry is renamed away.
-    Prints how often that went well, and what else than "not empty" came of it: {"had": ROUNDS, "errors": {}}.
-races.py directories DIRECTORY WHO BEGIN ROUNDS
-    Makes the same directories as the others, as scripts do that need them: mkdir -p, install -d, os.makedirs. Prints who failed: {"TOOL":
-    [what it said]}.
-races.py trees DIRECTORY WHO BEGIN ROUNDS
-    Removes the same trees as the others, with rm -rf. Prints what it said, if anything: [].
+races.py exclude DIRECTORY CLIENT BEGIN ROUNDS
+    Enters a critical section under flock and fcntl locks. Prints how often another client was inside: {"flock": 0, "fcntl": 0}.
+races.py replace DIRECTORY CLIENT BEGIN ROUNDS
+    Locks by renaming a non-empty directory over an empty one, and unlocks by renaming its entry away. Prints the number of
+    acquisitions and any unexpected errors: {"had": ROUNDS, "errors": {}}.
+races.py directories DIRECTORY CLIENT BEGIN ROUNDS
+    Creates the same directories as the other clients with mkdir -p, install -d and os.makedirs. Prints the failures:
+    {"TOOL": [error messages]}.
+races.py trees DIRECTORY CLIENT BEGIN ROUNDS
+    Removes the same trees as the other clients with rm -rf. Prints the error messages: [].
 races.py awaited DIRECTORY OTHER ROUNDS
-    Makes new directories in DIRECTORY while each is looked for through OTHER without a pause. Prints the errors of mkdir: [].
+    Creates directories in DIRECTORY while each is looked up continuously through OTHER. Prints the errors of mkdir: [].
 races.py newest DIRECTORY OTHER ROUNDS
-    Reads names in DIRECTORY, gives them to something else through OTHER, another node's way to the same directory, gets a lock in
-    DIRECTORY and reads them again. Prints how often that was not the newest: {"flock": 0, "mkdir": 0, "made here": 0}.
+    Reads files in DIRECTORY, replaces them through OTHER, takes a lock in DIRECTORY and reads them again. Prints the number of
+    stale reads: {"flock": 0, "mkdir": 0, "made here": 0}.
 races.py misled DIRECTORY OTHER ROUNDS
-    As `newest`, while DIRECTORY knows the former file in another way, too. Prints the cases in which a name led to that one: [].
+    Like `newest`, but the old file is also open or cached under another name. Prints the cases that reached the old file: [].
 races.py backup DIRECTORY OTHER ROUNDS
-    Reads a file in DIRECTORY, has it renamed through OTHER, and writes to its former name at once, as `echo x > NAME` does. Prints how
-    often that emptied the renamed file: {"emptied": 0}.
+    Reads a file in DIRECTORY, renames it through OTHER and immediately writes to the old name, as `echo x > NAME` does. Prints
+    how often that truncated the renamed file: {"emptied": 0}.
 races.py upgrade DIRECTORY OTHER ROUNDS
-    Takes a shared flock through both, then waits through both at once for an exclusive one. Prints how many never got it: {"stuck": 0}.
+    Takes a shared flock on both nodes, then upgrades both concurrently. Prints how many upgrades hung: {"stuck": 0}.
 races.py hold DIRECTORY
-    Takes both locks, says "held PID" and keeps them until it is killed.
+    Takes a flock and an fcntl lock, prints "held PID" and holds them until it is killed.
 races.py try DIRECTORY
-    Prints which of the two locks it can have at once.
+    Prints which of the two locks it can take without blocking.
 races.py wait DIRECTORY
-    Says "waiting PID", waits for both locks, prints which of them it got or that a signal ended the waiting.
+    Prints "waiting PID", blocks on both locks, and prints which it got or that a signal interrupted it.
 """
 import errno, fcntl, json, os, signal, subprocess, sys, threading, time
 
@@ -52,28 +53,28 @@ def won(call, *args):
             os.close(result)
         return True
     except OSError as error:
-        # ESTALE: the name went to somebody else between two looks at it.
+        # ESTALE: another client took the name between two lookups.
         if error.errno not in (errno.EEXIST, errno.ENOENT, errno.ENOTEMPTY, errno.ESTALE):
             raise
         return False
 
 
-def race(directory, who, begin, rounds):
+def race(directory, client, begin, rounds):
     def path(name):
         return os.path.join(directory, name)
 
     kinds = {
         'O_EXCL': lambda n: os.open(path(f'excl{n}'), os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644),
         'mkdir': lambda n: os.mkdir(path(f'dir{n}')),
-        'symlink': lambda n: os.symlink(who, path(f'symlink{n}')),
-        'link': lambda n: os.link(path(f'own-{who}'), path(f'link{n}')),
-        'rename of one file': lambda n: os.rename(path(f'source{n}'), path(f'taken{n}-{who}')),
-        'rename of directories to one name': lambda n: os.rename(path(f'full-{who}-{n}'), path(f'target{n}')),
+        'symlink': lambda n: os.symlink(client, path(f'symlink{n}')),
+        'link': lambda n: os.link(path(f'own-{client}'), path(f'link{n}')),
+        'rename of one file': lambda n: os.rename(path(f'source{n}'), path(f'taken{n}-{client}')),
+        'rename of directories to one name': lambda n: os.rename(path(f'full-{client}-{n}'), path(f'target{n}')),
         'unlink': lambda n: os.unlink(path(f'victim{n}')),
     }
-    open(path(f'own-{who}'), 'w').close()
+    open(path(f'own-{client}'), 'w').close()
     for n in range(rounds):
-        os.makedirs(path(f'full-{who}-{n}/content'))
+        os.makedirs(path(f'full-{client}-{n}/content'))
     wins = {kind: [] for kind in kinds}
     slot = 0
     for n in range(rounds):
@@ -85,19 +86,19 @@ def race(directory, who, begin, rounds):
     print(json.dumps(wins))
 
 
-def append(directory, who, begin, lines):
+def append(directory, client, begin, lines):
     path = os.path.join(directory, 'log')
     until(begin)
     fd = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o644)
     for n in range(lines):
-        text = f'{who} {n} '
+        text = f'{client} {n} '
         os.write(fd, (text + 'x' * (n * 97 % 6000) + ' end\n').encode())
         if n % 10 == 9:
             os.close(fd)
             fd = os.open(path, os.O_WRONLY | os.O_APPEND)
 
 
-def exclude(directory, who, begin, rounds):
+def exclude(directory, client, begin, rounds):
     together = {}
     until(begin)
     for name, take in (('flock', fcntl.flock), ('fcntl', fcntl.lockf)):
@@ -106,7 +107,7 @@ def exclude(directory, who, begin, rounds):
         for _ in range(rounds):
             with open(os.path.join(directory, 'lock'), 'a+') as file:
                 take(file, fcntl.LOCK_EX)
-                # A directory can be made once, wherever: no cache takes part.
+                # mkdir is atomic across nodes and bypasses all caches.
                 if won(os.mkdir, inside):
                     time.sleep(0.001)
                     os.rmdir(inside)
@@ -119,7 +120,7 @@ def exclude(directory, who, begin, rounds):
 KINDS = (('flock', fcntl.flock), ('fcntl', fcntl.lockf))
 
 
-def replace(directory, who, begin, rounds):
+def replace(directory, client, begin, rounds):
     os.chdir(directory)
     errors = {}
 
@@ -128,10 +129,10 @@ def replace(directory, who, begin, rounds):
             call(*args)
             return True
         except OSError as error:
-            # Somebody else has it.
+            # Another client holds the lock.
             if what == 'take' and error.errno in (errno.ENOTEMPTY, errno.EEXIST):
                 return False
-            # The name went to somebody else between two looks at it.
+            # Another client took the name between two lookups.
             if what == 'take' and error.errno == errno.ESTALE:
                 return False
             key = f'{what}: {errno.errorcode[error.errno]}'
@@ -141,11 +142,11 @@ def replace(directory, who, begin, rounds):
     until(begin)
     had = 0
     for n in range(rounds):
-        own = f'{who}.{n}'
+        own = f'{client}.{n}'
         os.makedirs(f'prepared.{own}/held/{own}')
-        give_up = time.time() + 30
+        deadline = time.time() + 30
         while not done('take', os.rename, f'prepared.{own}/held', 'held'):
-            if time.time() > give_up:
+            if time.time() > deadline:
                 errors['take: no turn for 30 s'] = 1
                 print(json.dumps({'had': had, 'errors': errors}))
                 return
@@ -157,7 +158,7 @@ def replace(directory, who, begin, rounds):
     print(json.dumps({'had': had, 'errors': errors}))
 
 
-def directories(directory, who, begin, rounds):
+def directories(directory, client, begin, rounds):
     def run(*command):
         done = subprocess.run(command, capture_output=True, text=True)
         return [done.stderr] if done.returncode != 0 else []
@@ -182,13 +183,13 @@ def directories(directory, who, begin, rounds):
     print(json.dumps(failed))
 
 
-def trees(directory, who, begin, rounds):
-    said = []
+def trees(directory, client, begin, rounds):
+    messages = []
     until(begin)
     for n in range(rounds):
         tree = os.path.join(directory, f'tree{n}')
         ready = os.path.join(directory, f'ready{n}')
-        if who == 'client0-0':
+        if client == 'client0-0':
             for place in ('a/b', 'a/c', 'd/e', 'f/g/h'):
                 os.makedirs(os.path.join(tree, place))
                 open(os.path.join(tree, place, 'file'), 'w').close()
@@ -197,8 +198,8 @@ def trees(directory, who, begin, rounds):
             time.sleep(0.002)
         done = subprocess.run(['rm', '-rf', tree], capture_output=True, text=True)
         if done.returncode != 0 or done.stderr != '':
-            said.append(done.stderr)
-    print(json.dumps(said))
+            messages.append(done.stderr)
+    print(json.dumps(messages))
 
 
 def awaited(directory, other, rounds):
@@ -230,7 +231,7 @@ def newest(directory, other, rounds):
             return file.read()
 
     def put(text):
-        """A file is replaced, and a directory, with what is in it."""
+        """Replaces a file, and a directory with its content."""
         for name in ('file', 'new/file'):
             os.makedirs(os.path.join(other, 'new'), exist_ok=True)
             with open(os.path.join(other, f'{name}.new'), 'w') as file:
@@ -257,7 +258,7 @@ def newest(directory, other, rounds):
                     fcntl.flock(lock, fcntl.LOCK_UN)
                 else:
                     os.rmdir(os.path.join(directory, 'held'))
-            # The answer to a mkdir has attributes, and the mkdir is a lock itself.
+            # The reply to mkdir carries attributes, and mkdir itself counts as a lock.
             os.mkdir(os.path.join(directory, f'made {n}'))
             os.rename(os.path.join(other, f'made {n}'), os.path.join(other, f'was {n}'))
             os.makedirs(os.path.join(other, f'made {n}/inside'))
@@ -327,7 +328,7 @@ def misled(directory, other, rounds):
 
     def appended(here, there):
         write(f'{there}/f', 'old')
-        # So long a name has to be missed until that is remembered.
+        # A name must be missing for this long before its negative dentry is cached.
         for _ in range(30):
             os.path.exists(f'{here}/f.bak')
             time.sleep(0.02)
@@ -344,17 +345,18 @@ def misled(directory, other, rounds):
             write(f'{there}/f', text)
 
         write(f'{there}/f', 'first')
-        # Or the kernel would forget the file at the next lookup of its name, which ends the wait.
+        # Without this reference the kernel would forget the inode at the next lookup of its name, which ends
+        # the wait.
         held = os.open(f'{here}/f', os.O_PATH)
         rotate('second')
-        looking = threading.Thread(target=os.stat, args=[f'{here}/f.bak'])
-        looking.start()
-        # Into the wait of that lookup.
-        looking.join(0.4)
+        lookup_thread = threading.Thread(target=os.stat, args=[f'{here}/f.bak'])
+        lookup_thread.start()
+        # Continue while that lookup is still waiting.
+        lookup_thread.join(0.4)
         lock()
         read(f'{here}/f')
         rotate('third')
-        looking.join()
+        lookup_thread.join()
         os.close(held)
         write(f'{here}/f', '')
         lock()
@@ -408,7 +410,7 @@ def misled(directory, other, rounds):
 
 
 def open_both(directory):
-    # On one file each: for GlusterFS the two kinds are in each other's way.
+    # One file per kind, because flock and fcntl locks conflict in GlusterFS.
     return [open(os.path.join(directory, f'lock-{name}'), 'a+') for name, _take in KINDS]
 
 
@@ -444,7 +446,7 @@ def interrupted(_signal, _frame):
 def wait(directory):
     signal.signal(signal.SIGUSR1, interrupted)
     files = open_both(directory)
-    # After this line nothing sleeps but the lock: who sees this process asleep can interrupt it there.
+    # After this line only the lock call sleeps, so the test can interrupt it as soon as the process is asleep.
     print(f'waiting {os.getpid()}', flush=True)
     print(' '.join(take_both(files, 0)), flush=True)
 
@@ -455,7 +457,7 @@ def backup(directory, other, rounds):
         name, aside = f'config {n}', f'config {n}.bak'
         with open(os.path.join(other, name), 'w') as file:
             file.write('precious')
-        # Every other time it stays open here.
+        # In every second round the file stays open on this node.
         reading = open(os.path.join(directory, name))
         reading.read()
         if n % 2 == 0:
@@ -470,7 +472,7 @@ def backup(directory, other, rounds):
 
 
 def upgrade(directory, other, rounds):
-    def take_turn(file):
+    def upgrade_lock(file):
         fcntl.flock(file, fcntl.LOCK_EX)
         fcntl.flock(file, fcntl.LOCK_UN)
 
@@ -479,7 +481,7 @@ def upgrade(directory, other, rounds):
         files = [open(os.path.join(way, 'upgrade'), 'a') for way in (directory, other)]
         for file in files:
             fcntl.flock(file, fcntl.LOCK_SH)
-        turns = [threading.Thread(target=take_turn, args=[file], daemon=True) for file in files]
+        turns = [threading.Thread(target=upgrade_lock, args=[file], daemon=True) for file in files]
         for turn in turns:
             turn.start()
         for turn in turns:
@@ -504,8 +506,8 @@ def main():
     }
     pairs = {'awaited': awaited, 'newest': newest, 'misled': misled, 'backup': backup, 'upgrade': upgrade}
     if kind in kinds:
-        who, begin, count = rest
-        kinds[kind](directory, who, float(begin), int(count))
+        client, begin, count = rest
+        kinds[kind](directory, client, float(begin), int(count))
     elif kind in pairs:
         pairs[kind](directory, rest[0], int(rest[1]))
     else:

@@ -1,4 +1,4 @@
-/** Clients on several nodes that do the same at the same moment: what must be true of them together. */
+/** Runs concurrent clients on several nodes (races.py) and asserts on their combined results. */
 import {mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -12,15 +12,15 @@ const program = (name: string): string =>
 const PROGRAM = program('races.py');
 const CONTRADICTIONS = program('contradictions.py');
 
-/** Where clients run, and the same directory as seen from there. */
+/** A node on which clients run, and the path of the shared directory there. */
 export interface Node {
-	/** `nsenter …` into the host; nothing for this machine. */
+	/** The `nsenter` prefix of the host. Empty for this machine. */
 	readonly prefix: readonly string[];
 	readonly directory: string;
 }
 
 const CLIENTS_PER_NODE = 2;
-/** Until all clients have been started. */
+/** Time for all clients to start before the race begins. */
 const RUN_UP_MS = 1500;
 const TIMEOUT_MS = 100_000;
 
@@ -32,7 +32,7 @@ const client = (node: Node, kind: string, ...rest: readonly string[]): string[] 
 	...rest,
 ];
 
-/** Runs one kind on all nodes at once. @returns what each client printed */
+/** Runs one subcommand of races.py on all nodes concurrently and returns each client's output. */
 const together = async (nodes: readonly Node[], kind: string, count: number): Promise<string[]> => {
 	const begin = String((Date.now() + RUN_UP_MS) / 1000);
 	return Promise.all(
@@ -46,7 +46,7 @@ const together = async (nodes: readonly Node[], kind: string, count: number): Pr
 	);
 };
 
-/** Runs one kind that uses both nodes' ways to the directory. @returns what it printed */
+/** Runs a subcommand of races.py that uses the directory through both nodes, and returns its parsed output. */
 const throughBoth = async (kind: string, one: Node, two: Node, rounds: number): Promise<unknown> =>
 	JSON.parse(
 		await runOrThrow(one.prefix, client(one, kind, two.directory, String(rounds)), {timeoutMs: TIMEOUT_MS}),
@@ -62,7 +62,7 @@ export const checkOneWinner = async (
 	rounds: number,
 ): Promise<void> => {
 	await shell(nodes[0]!, `cd "$1"; for n in $(seq 0 ${rounds - 1}); do : >source$n; : >victim$n; done`);
-	// Names that a node has looked for in vain it may look for again only after a second.
+	// A node caches a failed lookup for a second.
 	const outputs = await together(nodes, 'race', rounds);
 	const wins = outputs.map(text => JSON.parse(text) as Readonly<Record<string, readonly number[]>>);
 	const all = Array.from({length: rounds}, (_, n) => n);
@@ -74,7 +74,7 @@ export const checkOneWinner = async (
 		);
 };
 
-/** What `races.py append` writes: a line's fill, and its name if it is whole. */
+/** Returns the padding length of line `n`, as written by `races.py append`. */
 const fillOf = (n: number): number => (n * 97) % 6000;
 const nameOfLine = (line: string): string => {
 	const match = /^(client\d-\d) (\d+) (x*) end$/.exec(line);
@@ -86,7 +86,7 @@ const bytesOfLines = (lines: number): number =>
 		0,
 	);
 
-/** No appended line is lost, doubled or torn, whatever its length. */
+/** No appended line is lost, duplicated or torn, whatever its length. */
 export const checkAppends = async (
 	t: ExecutionContext,
 	nodes: readonly Node[],
@@ -96,7 +96,7 @@ export const checkAppends = async (
 	for (const node of nodes) {
 		// A node may take a second or two to see that the file has grown elsewhere.
 		let found: readonly string[] = [];
-		await eventually('all bytes are there', async () => {
+		await eventually('the file has its full size', async () => {
 			const text = await shell(node, 'cat "$1"/log');
 			found = text.split('\n').slice(0, -1).map(nameOfLine);
 			return text.length === nodes.length * CLIENTS_PER_NODE * bytesOfLines(lines);
@@ -106,7 +106,7 @@ export const checkAppends = async (
 	}
 };
 
-/** Directories renamed over an empty one, a lock in scripts, take turns, and the name stays usable. */
+/** Renaming a directory over an empty one works as a lock, and the name stays usable. */
 export const checkReplaced = async (
 	t: ExecutionContext,
 	nodes: readonly Node[],
@@ -114,10 +114,14 @@ export const checkReplaced = async (
 ): Promise<void> => {
 	for (const output of await together(nodes, 'replace', rounds))
 		t.deepEqual(JSON.parse(output), {had: rounds, errors: {}});
-	t.is(await shell(nodes[0]!, 'ls -A "$1"/held'), '', 'free, and one directory on all servers');
+	t.is(
+		await shell(nodes[0]!, 'ls -A "$1"/held'),
+		'',
+		'the lock is free, and is the same directory on all servers',
+	);
 };
 
-/** Who needs a directory that another client is just making gets it. */
+/** Concurrent `mkdir -p` and its equivalents all succeed on the same path. */
 export const checkDirectories = async (
 	t: ExecutionContext,
 	nodes: readonly Node[],
@@ -127,17 +131,17 @@ export const checkDirectories = async (
 		t.deepEqual(JSON.parse(output), {'mkdir -p': [], 'install -d': [], 'os.makedirs': []});
 };
 
-/** Who removes a tree that others are just removing, too, is told no error. */
+/** Concurrent `rm -rf` of the same tree succeeds for every client. */
 export const checkTrees = async (
 	t: ExecutionContext,
 	nodes: readonly Node[],
 	rounds: number,
 ): Promise<void> => {
 	for (const output of await together(nodes, 'trees', rounds)) t.deepEqual(JSON.parse(output), []);
-	t.is(await shell(nodes[0]!, 'ls "$1" | grep tree || true'), '', 'all of them are gone');
+	t.is(await shell(nodes[0]!, 'ls "$1" | grep tree || true'), '', 'all trees are removed');
 };
 
-/** Blocking flock and fcntl locks let one client in at a time. */
+/** Blocking flock and fcntl locks provide mutual exclusion. */
 export const checkExclusion = async (
 	t: ExecutionContext,
 	nodes: readonly Node[],
@@ -147,7 +151,7 @@ export const checkExclusion = async (
 		t.deepEqual(JSON.parse(output), {flock: 0, fcntl: 0});
 };
 
-/** Who makes a new directory succeeds, although the other node looks for it all the time. */
+/** mkdir succeeds while the other node continuously looks up the new name. */
 export const checkAwaited = async (
 	t: ExecutionContext,
 	one: Node,
@@ -157,7 +161,7 @@ export const checkAwaited = async (
 	t.deepEqual(await throughBoth('awaited', one, two, rounds), []);
 };
 
-/** Who gets a lock finds under a name what the other node has given it a moment before, although he has just seen something else there. */
+/** After taking a lock, a client sees the other node's latest changes, even to names that it has just cached. */
 export const checkNewest = async (
 	t: ExecutionContext,
 	one: Node,
@@ -167,7 +171,7 @@ export const checkNewest = async (
 	t.deepEqual(await throughBoth('newest', one, two, rounds), {flock: 0, mkdir: 0, 'made here': 0});
 };
 
-/** A name does not lead to the file that has left it, though this node knows that file under another name or has it open. */
+/** A name does not resolve to its former file, even if this node has that file open or cached under another name. */
 export const checkMisled = async (
 	t: ExecutionContext,
 	one: Node,
@@ -177,7 +181,7 @@ export const checkMisled = async (
 	t.deepEqual(await throughBoth('misled', one, two, rounds), []);
 };
 
-/** Who writes to a name anew does not empty the file that had it a moment before and that the other node has renamed, as a backup. */
+/** Writing to a name does not truncate its former file, which the other node has just renamed to a backup. */
 export const checkBackups = async (
 	t: ExecutionContext,
 	one: Node,
@@ -187,7 +191,7 @@ export const checkBackups = async (
 	t.deepEqual(await throughBoth('backup', one, two, rounds), {emptied: 0});
 };
 
-/** Who does something with a name that the other node has changed since he looked is told the truth, and sees it. */
+/** Operations on a cached name that the other node has changed return the same results as on a local filesystem. */
 export const checkContradictions = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
 	const plain = await mkdtemp(join(tmpdir(), 'hekafs-plain-'));
 	try {
@@ -201,7 +205,7 @@ export const checkContradictions = async (t: ExecutionContext, one: Node, two: N
 	}
 };
 
-/** Starts a client that stays; resolves with its process number once it has said so. */
+/** Starts a long-running lock client and returns its PID once it has printed it. */
 const staying = async (
 	node: Node,
 	kind: 'hold' | 'wait',
@@ -210,23 +214,23 @@ const staying = async (
 	const running = start(program!, args, TIMEOUT_MS);
 	let text = '';
 	running.child.stdout!.on('data', (chunk: Buffer) => (text += chunk.toString()));
-	await eventually(`a client says that it does ${kind}`, () => / \d+\n/.test(text));
+	await eventually(`the ${kind} client prints its PID`, () => / \d+\n/.test(text));
 	const pid = / (\d+)\n/.exec(text)![1]!;
-	// A signal that comes before the call would be handled only after it.
+	// A signal that arrives before the lock call would only be handled after it.
 	if (kind === 'wait')
 		await eventually(
-			'the client sleeps in its lock',
+			'the client blocks on the lock',
 			async () => (await shell(node, `cut -d' ' -f3 /proc/${pid}/stat`)).trim() === 'S',
 		);
 	return {pid, running};
 };
 
-/** Who has a shared lock and wants an exclusive one lets go of the first: else two of them would wait for each other for ever. */
+/** Upgrading a shared flock releases it first, so two concurrent upgrades do not deadlock. */
 export const checkUpgrades = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
 	t.deepEqual(await throughBoth('upgrade', one, two, 3), {stuck: 0});
 };
 
-/** Locks of one node hold on the other, end with their holder, and who waits for them can be interrupted. */
+/** Locks apply across nodes and are released when their holder dies. A signal interrupts a blocked lock call. */
 export const checkHolders = async (t: ExecutionContext, one: Node, two: Node): Promise<void> => {
 	const tries = async (node: Node): Promise<string> =>
 		(await runOrThrow(node.prefix, client(node, 'try'), {timeoutMs: TIMEOUT_MS})).trim();
@@ -238,13 +242,17 @@ export const checkHolders = async (t: ExecutionContext, one: Node, two: Node): P
 	await shell(two, `kill -USR1 ${given.pid}`);
 	const interrupted = await given.running.result;
 	t.regex(interrupted.stdout, /\ninterrupted/);
-	t.true(interrupted.ms < 20_000, 'a signal ends the waiting');
+	t.true(interrupted.ms < 20_000, 'a signal interrupts the wait');
 	const killed = await staying(two, 'wait');
 	await shell(two, `kill -KILL ${killed.pid}`);
 	await killed.running.result;
 	const waiter = await staying(two, 'wait');
 	await shell(one, `kill -KILL ${holder.pid}`);
-	t.regex((await waiter.running.result).stdout, /\nflock fcntl\n/, 'the holder is dead: the waiter has them');
+	t.regex(
+		(await waiter.running.result).stdout,
+		/\nflock fcntl\n/,
+		'the waiter gets the locks of the killed holder',
+	);
 	await holder.running.result;
 	await eventually('all locks are free', async () => (await tries(one)) === 'flock fcntl');
 };

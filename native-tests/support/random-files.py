@@ -1,7 +1,7 @@
-"""Changes one file at random and compares every answer with a model in memory, like fsx of xfstests.
+"""Changes one file at random and compares every result with an in-memory model, like fsx from xfstests.
 
-random-files.py DIRECTORY SEED OPERATIONS: prints nothing and ends with 0 when all is right; else says which operation of
-which seed went wrong, with the last ones before it.
+random-files.py DIRECTORY SEED OPERATIONS: prints nothing and exits with 0 on success. On a mismatch it prints the seed and
+the last operations.
 """
 import ctypes, mmap, os, random, sys
 
@@ -132,7 +132,7 @@ class File:
         assert sizes == {len(self.model)}, (sizes, len(self.model))
 
     def unlinked(self):
-        """A file without a name goes on; its place is taken by a copy."""
+        """Checks that the file stays usable after unlink, then recreates it from the model."""
         os.unlink(self.path)
         self.read()
         self.write()

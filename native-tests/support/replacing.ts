@@ -1,4 +1,4 @@
-/** Replaces each hekafsd of a cluster while programs on three nodes have all kinds of things open. */
+/** Replaces each hekafsd of a cluster while clients on three nodes hold files, locks, listings and watches open. */
 import type {ExecutionContext} from 'ava';
 import {type Cluster, ROOT, statusOf} from './cluster.ts';
 import {type HostProcess} from './host-process.ts';
@@ -9,10 +9,11 @@ import {EVENT_FORMAT, Watching} from './watching.ts';
 let uses = 0;
 
 /**
- * Nobody may notice: no operation fails, no line is lost or written twice, and locks stay with their holders at every moment.
- * @param cluster of three servers; no program of this function runs there afterwards
- * @param replace replaces the hekafsd of a host, and waits until the next one serves
- * @param env of the programs
+ * Asserts that replacing hekafsd is invisible to clients: no operation fails, no line is lost or duplicated, and no
+ * lock is released.
+ * @param cluster A cluster of three servers. No client is left running on it.
+ * @param replace Replaces the hekafsd of a host and waits until the new one serves.
+ * @param env Environment of the clients.
  */
 export const goesOnWhile = async (
 	t: ExecutionContext,
@@ -44,17 +45,17 @@ export const goesOnWhile = async (
 	const before = await mounts();
 	for (let round = 0; round < rounds; round++)
 		for (const host of cluster.lab.hosts) {
-			// Right before: h2 may hear of it only from its next hekafsd.
+			// Created just before the replacement, so h2 may only get the event from its new hekafsd.
 			const name = `watched/${round}-${host.name}`;
 			await h3.run(['touch', `${top}/${name}`]);
-			// So that an operation is under way when hekafsd ends.
+			// Unthrottles the clients, so that an operation is in flight when hekafsd exits.
 			for (const user of users) user.signal('SIGUSR1');
 			await replace(host);
 			await watching.until([`CREATE ${name}`]);
 			const said = [holder, rival, waiting].map(program => program.output());
 			t.deepEqual(said, ['held\n', 'tries\n', 'waiting\n'], cluster.outputOf(host).slice(-4000));
 		}
-	t.deepEqual(await mounts(), before, 'the private mounts went on');
+	t.deepEqual(await mounts(), before, 'the private mounts were preserved');
 	for (const user of users) {
 		user.signal('SIGTERM');
 		await user.exited;
@@ -67,7 +68,7 @@ export const goesOnWhile = async (
 	await rival.waitForOutput(/^fcntl had /m);
 };
 
-/** As the kernel, an abort or an admin would end it; then the next one starts, as systemd would have it. */
+/** Kills a host's hekafsd with SIGKILL and starts a new one, as systemd does after a crash. */
 export const killAndStart = async (cluster: Cluster, host: Host): Promise<void> => {
 	const killed = cluster.daemon(host);
 	killed.signal('SIGKILL');

@@ -1,4 +1,7 @@
-/** What a native test needs from the machine; a test that can't run is skipped under a name that says what is missing. */
+/**
+ * Checks the prerequisites of native tests. A test that cannot run is skipped, with the missing prerequisites in its
+ * title.
+ */
 import {execFileSync} from 'node:child_process';
 import {accessSync, constants, existsSync, readFileSync} from 'node:fs';
 import test, {type ImplementationFn} from 'ava';
@@ -66,14 +69,14 @@ const CHECKS = {
 	attr: {missing: 'getfattr, setfattr (package attr)', check: () => hasProgram('getfattr')},
 	zstd: {missing: 'zstd', check: () => hasProgram('zstd')},
 	rsync: {missing: 'rsync', check: () => hasProgram('rsync')},
-	namespaces: {missing: 'permission to make namespaces (unshare)', check: canUnshare},
+	namespaces: {missing: 'permission to create namespaces (unshare)', check: canUnshare},
 	overlayfs: {missing: 'overlayfs in the kernel', check: () => hasFilesystem('overlay')},
 	'systemd-analyze': {
 		missing: 'systemd-analyze (package systemd)',
 		check: () => hasProgram('systemd-analyze'),
 	},
 	systemd: {
-		missing: 'systemd, with control groups that can be made',
+		missing: 'systemd, and permission to create cgroups',
 		check: () => existsSync('/lib/systemd/systemd') && canMakeControlGroups(),
 	},
 	xfs: {
@@ -111,11 +114,13 @@ const holds = (requirement: Requirement): boolean => {
 	return value;
 };
 
-/** The names of the missing pieces, for people; empty when the machine has everything. */
+/** Describes the requirements that this machine does not meet. */
 const missingPieces = (requirements: readonly Requirement[]): string[] =>
 	requirements.filter(requirement => !holds(requirement)).map(requirement => CHECKS[requirement].missing);
 
-/** A serial ava test that runs when the machine has all of `requirements`, else a skip that names what is missing. */
+/**
+ * Registers a serial ava test. If a requirement is not met, the test is skipped and its title names what is missing.
+ */
 export const nativeTest = (
 	requirements: readonly Requirement[],
 	title: string,

@@ -1,18 +1,18 @@
-/** Runs one command to its end with a time-out that also ends what the command started in its own process group. */
+/** Runs a command to completion, with a timeout that kills its whole process group. */
 import {execa} from 'execa';
 import {PATIENCE_MS} from './wait-for.ts';
 
 export interface CommandOptions {
-	/** Milliseconds until the command is killed; default `PATIENCE_MS`. */
+	/** Time until the command is killed. Default: `DEFAULT_TIMEOUT_MS`. */
 	readonly timeoutMs?: number;
-	/** What it reads from standard input; default: nothing. */
+	/** Standard input. Default: empty. */
 	readonly input?: string | Uint8Array;
 	readonly env?: Readonly<Record<string, string>>;
 	readonly cwd?: string;
 }
 
 export interface CommandResult {
-	/** Null when it did not end by itself. */
+	/** Null if the command timed out or was killed by a signal. */
 	readonly exitCode: number | null;
 	readonly stdout: string;
 	readonly stderr: string;
@@ -20,12 +20,13 @@ export interface CommandResult {
 	readonly elapsedMs: number;
 }
 
-/** How long after its own deadline a killed command may hold the pipes before they are taken away. */
+/** How long after its timeout a killed command may keep its pipes open before they are destroyed. */
 const PIPE_GRACE_MS = 10_000;
 
 /**
- * Runs `argv`, put into place by `prefix` (a `nsenter … --`, or nothing). Never throws because of how the command ends.
- * `timeout` stands inside the prefix, for a kill of `nsenter` would leave what it started behind.
+ * Runs a command and reports failure in the result instead of throwing.
+ * @param prefix An `nsenter` prefix, or empty. `timeout` runs inside it, because killing `nsenter` would leave its
+ *   children running.
  */
 export const runCommand = async (
 	prefix: readonly string[],
@@ -56,7 +57,10 @@ export const runCommand = async (
 	}
 };
 
-/** Like `runCommand`, but anything except exit code 0 is an error that shows the command's output; returns standard output. */
+/**
+ * Runs a command like `runCommand` and returns its standard output.
+ * @throws Error with the command's output unless it exits with 0.
+ */
 export const runOrThrow = async (
 	prefix: readonly string[],
 	argv: readonly string[],

@@ -1,8 +1,8 @@
-/** One cluster for several tests of a file: founding one takes as long as most tests do. */
+/** Shares one cluster among the tests of a file, because a bootstrap takes as long as most tests. */
 import test, {type ExecutionContext} from 'ava';
 import {Cluster, untilSentinel} from './cluster.ts';
 
-/** A file has one at a time: an idle cluster takes processor time, too. */
+/** At most one cluster runs per test file, because an idle cluster also uses CPU time. */
 let running: {readonly shape: unknown; readonly cluster: Cluster} | undefined;
 
 const end = async (): Promise<void> => {
@@ -12,10 +12,11 @@ const end = async (): Promise<void> => {
 };
 
 /**
- * To be called at the top of a test file; the tests of one shape stand together. A test has to leave the server set as it is, all nodes
- * connected, and no program running. After a test that failed or left a node off, the next one gets a new cluster.
- * @param shape as for `Cluster.serving`
- * @returns a function that gives a test the cluster, when all its nodes are healthy
+ * Declares a shared cluster. Call it at the top level of a test file, and keep the tests that use it adjacent.
+ * A test must leave the server set unchanged, all nodes connected and no client running. If it fails or leaves a node
+ * powered off, the next test gets a new cluster.
+ * @param shape The arguments of `Cluster.startServing`.
+ * @returns A function that returns the cluster once all its nodes are healthy.
  */
 export const sharedCluster = (
 	...shape: Parameters<typeof Cluster.serving>

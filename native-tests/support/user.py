@@ -1,9 +1,9 @@
-"""Somebody with all kinds of things open, who goes on while hekafsd is replaced.
+"""A client that holds files, a listing, a mapping and a watch open and keeps working while hekafsd is replaced.
 
 usage: user.py DIRECTORY [rests]
-Says "uses", then works until SIGTERM. Prints a line for each operation that fails or finds what cannot be, and at the end
-"rounds N longest S": the longest time of one operation, in seconds. With EIO_IS_ALLOWED in the environment an operation may fail with EIO.
-With "rests" it works a quarter of the time, which leaves the processors to the replacement; after SIGUSR1 it works without rest for a second.
+Prints "uses", then works until SIGTERM. Prints a line for each failed operation or wrong result, and finally "rounds N longest S",
+where S is the longest operation in seconds. If EIO_IS_ALLOWED is set in the environment, operations may fail with EIO.
+With "rests" it runs at a 25 % duty cycle, to leave CPU time for the replacement. SIGUSR1 lifts the throttle for a second.
 """
 import ctypes, errno, mmap, os, signal, struct, sys, time
 
@@ -20,7 +20,7 @@ NAMES = [str(n).rjust(250, '0') for n in range(30)]
 
 
 def next_page(fd):
-    """os.scandir would ask for 32 KiB, so it would take hundreds of files to leave some for later."""
+    """Reads 4 KiB of entries. os.scandir reads 32 KiB, so a partial listing would need hundreds of files."""
     page = ctypes.create_string_buffer(4096)
     size = libc.getdents64(fd, page, len(page))
     if size < 0:
@@ -73,7 +73,7 @@ def append(n):
 
 
 def change_memory(n):
-    # There EIO is SIGBUS.
+    # On a mapping, EIO becomes SIGBUS.
     if may_fail:
         return
     memory[0:4] = n.to_bytes(4, 'little')
@@ -93,7 +93,7 @@ OPERATIONS = [
 print('uses', flush=True)
 longest = 0
 rounds = 0
-hurries_until = 0
+unthrottled_until = 0
 while not ended:
     round_began = time.monotonic()
     for i, operation in enumerate(OPERATIONS):
@@ -107,10 +107,11 @@ while not ended:
         longest = max(longest, time.monotonic() - began)
     rounds += 1
     now = time.monotonic()
-    # Not as long as a replacement, which takes ten times the work of a round: each one finds an operation that waits for it.
-    rest = min(1, 3 * (now - round_began)) if rests and now > hurries_until else 0
+    # The pause is shorter than a replacement, which costs ten rounds of work, so every replacement has an
+    # operation waiting for it.
+    rest = min(1, 3 * (now - round_began)) if rests and now > unthrottled_until else 0
     if signal.sigtimedwait([signal.SIGUSR1], max(0.01, rest)):
-        hurries_until = time.monotonic() + 1
+        unthrottled_until = time.monotonic() + 1
 while page := next_page(listed):
     names += page
 if sorted(names) != ['.', '..', *NAMES]:

@@ -1,4 +1,4 @@
-/** Volfiles written out by hand, as GlusterFS's own documentation has them: what src/gluster/ renders is not used here. */
+/** Handwritten volfiles that follow the GlusterFS documentation, independent of the renderer in src/gluster/. */
 
 export interface TestBrick {
 	/** Name of the client translator, `cfs-<something>`. */
@@ -113,9 +113,10 @@ export const failingVolfile = (bricks: readonly TestBrick[], exported: string, v
 	volume('errors', 'debug/error-gen', ['enable write', 'failure 100', 'error-no ENOSPC'], ['top']);
 
 /**
- * Client volfile of a mount that keeps the lock of the first name that it heals: its request to lock that on the last brick waits for
- * 50 minutes. The name of cluster/replicate is the lock's domain. In another domain it holds up no other client; features/locks tells
- * them of it all the same.
+ * Client volfile of a mount that holds the entry lock of the first name that it heals: its lock request to the last
+ * brick is delayed for 50 minutes.
+ * The name of the cluster/replicate translator is the lock domain. A lock in another domain blocks no other client,
+ * but features/locks still reports it to them.
  */
 export const lockKeeperVolfile = (
 	bricks: readonly TestBrick[],

@@ -1,26 +1,27 @@
-/** Waiting in tests: poll a condition until it holds or a deadline passes; never a bare sleep. */
+/** Polls a condition until it holds or a deadline passes. Tests use this instead of sleeping. */
 import {setTimeout as delay} from 'node:timers/promises';
 
-/** Only keeps tests from hanging for ever: on a machine with 50 processes in line, what takes a second has taken more than 30. */
+/** Only guards against hangs. With 50 runnable processes, a one-second operation has taken more than 30 s. */
 export const PATIENCE_MS = 120_000;
 
 export interface WaitOptions {
-	/** What is waited for; the error names it. */
+	/** Description of the condition, for the error message. */
 	readonly what: string;
-	/** Milliseconds until the wait fails; default `PATIENCE_MS`. */
+	/** Time until the wait fails. Default: `DEFAULT_TIMEOUT_MS`. */
 	readonly deadlineMs?: number;
-	/** Milliseconds between two looks, at least; default 50. */
+	/** Minimum time between two polls. Default: 50. */
 	readonly intervalMs?: number;
 }
 
-/** The pause between two looks is this many times as long as a look: what is waited for needs the processors, too. */
+/** The pause after a poll is this many times the poll's duration, to leave CPU time for the system under test. */
 const LOOKING_SHARE = 3;
-/** It is no longer than this: a look that ran into its own time-out must not be followed by a pause that is longer still. */
+/** Caps the pause, so that a poll that timed out is not followed by an even longer pause. */
 const PAUSE_MAX_MS = 1000;
 
 /**
- * Calls `condition` until it returns something other than `false`, `null` or `undefined`, and returns that.
- * An exception of the condition counts as "not yet"; the last one is the cause of the error at the deadline.
+ * Calls `condition` until it returns a value other than `false`, `null` or `undefined`, and returns that value. An
+ * exception from the condition counts as "not yet".
+ * @throws Error at the deadline, with the exception of the last poll as its cause.
  */
 export const waitFor = async <T>(
 	condition: () => T | Promise<T>,
@@ -40,7 +41,10 @@ export const waitFor = async <T>(
 			last = error;
 		}
 		if (performance.now() >= end) {
-			throw new Error(`not within ${deadlineMs} ms: ${what}`, last === undefined ? {} : {cause: last});
+			throw new Error(
+				`timed out after ${deadlineMs} ms waiting until: ${what}`,
+				last === undefined ? {} : {cause: last},
+			);
 		}
 		const lookingMs = performance.now() - lookedAtMs;
 		await delay(Math.max(intervalMs, Math.min(PAUSE_MAX_MS, LOOKING_SHARE * lookingMs)));

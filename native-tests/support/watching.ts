@@ -1,12 +1,12 @@
-/** What `inotifywait -m` prints, taken piece by piece. */
+/** Parses the output of `inotifywait -m` incrementally. */
 import {waitFor} from './wait-for.ts';
 
-/** As `%e %w%f` prints it, for `inotifywait --format`. */
+/** The `inotifywait --format` that the parser expects. */
 export const EVENT_FORMAT = '%e %w%f';
-/** Who only looks causes these; CLOSE stands beside CLOSE_WRITE. */
+/** Events to ignore: those caused by reading, and CLOSE, which accompanies CLOSE_WRITE. */
 const OF_READERS = /^(OPEN|ACCESS|CLOSE_NOWRITE|CLOSE)$/;
 
-/** `MODIFY d/a`: a line for each event that a change causes, with paths from the root. */
+/** Returns one line per change event, such as `MODIFY d/a`, with paths relative to `root`. */
 const changesIn = (output: string, root: string): readonly string[] =>
 	output.split('\n').flatMap(line => {
 		const [, kinds = '', path = ''] = /^(\S+) (.*)$/.exec(line) ?? [];
@@ -18,18 +18,22 @@ const changesIn = (output: string, root: string): readonly string[] =>
 		return changes.map(kind => `${kind}${isDirectory ? ',ISDIR' : ''} ${name}`);
 	});
 
+/** Reads the change events of one inotifywait process. */
 export class Watching {
 	readonly #output: () => string;
 	readonly #root: string;
 	#seen = 0;
 
-	/** @param output what inotifywait has printed so far. @param root paths are shown from there */
+	/**
+	 * @param output Returns all output of inotifywait so far.
+	 * @param root Paths in events are made relative to this directory.
+	 */
 	constructor(output: () => string, root: string) {
 		this.#output = output;
 		this.#root = root;
 	}
 
-	/** The events of changes since the last call that gave some. */
+	/** Returns the change events that have arrived since the previous call. */
 	take(): readonly string[] {
 		const text = this.#output();
 		const end = text.lastIndexOf('\n') + 1;
@@ -38,14 +42,15 @@ export class Watching {
 		return changes;
 	}
 
-	/** Waits until all of these have come, in any order. @returns what has come, in its order */
+	/** Waits until all of these events have arrived, in any order. Returns every new event, in order of arrival. */
 	async until(wanted: readonly string[]): Promise<readonly string[]> {
 		const come: string[] = [];
 		await waitFor(
 			() => {
 				come.push(...this.take());
 				const missing = wanted.filter(event => !come.includes(event));
-				if (missing.length > 0) throw new Error(`missing: ${missing.join('; ')}; there: ${come.join('; ')}`);
+				if (missing.length > 0)
+					throw new Error(`missing: ${missing.join('; ')}; received: ${come.join('; ')}`);
 				return true;
 			},
 			{intervalMs: 5, what: `events ${wanted.join('; ')}`},

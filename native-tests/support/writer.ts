@@ -1,31 +1,31 @@
 /**
- * A program that writes below a directory as scripts do, again and again, and says in the end what became of it:
- * `node writer.js ROOT NAME STOPFILE`: ends when STOPFILE exists, or after five minutes. Standard output: one WriterReport.
- * While /run/rest-writing exists it works a quarter of the time (`hurrying` in cluster.ts).
+ * Writes files in a loop as scripts do, and prints a WriterReport: `node writer.js ROOT NAME STOPFILE`.
+ * Stops when STOPFILE exists, or after five minutes. While /run/rest-writing exists it runs at a 25 % duty cycle (see
+ * `withWritersUnthrottled` in cluster.ts).
  */
 import fs from 'node:fs';
 import path from 'node:path';
 
 export interface WriterReport {
 	readonly rounds: number;
-	/** Operation, errno and system call of what failed, with the time, to be found in the logs. */
+	/** Operation, errno, system call and time of each failure, for correlation with the logs. */
 	readonly failures: readonly string[];
-	/** The longest operation, such as one append, in ms: how long it had to wait. */
+	/** Duration of the slowest single operation, such as one append. */
 	readonly longestOperationMs: number;
-	/** How long most rounds took, in ms: what a busy machine makes of it. */
+	/** Median duration of a round, which reflects the machine's load. */
 	readonly medianMs: number;
-	/** The longest round of all of them, in ms, and when it ended. */
+	/** Duration of the slowest round. `longestAt` is the time at which it ended. */
 	readonly longestMs: number;
 	readonly longestAt: string;
 	/** Acknowledged appends that are not in the file. */
 	readonly lost: readonly number[];
-	/** Lines more than appends. */
+	/** Number of duplicate lines in the file. */
 	readonly duplicates: number;
 }
 
 const PAUSE_MS = 10;
 const REST_FILE = '/run/rest-writing';
-/** Times the length of a round. */
+/** A throttled writer pauses for this many times the duration of a round. */
 const REST_SHARE = 3;
 const REST_MAX_MS = 1000;
 const LIMIT_MS = 300_000;
@@ -44,7 +44,7 @@ const overwrite = (file: string, text: string): void => {
 	}
 };
 const comeAndGo = (directory: string): void => {
-	// What a failed attempt has left is no failure of this one.
+	// A directory left by an earlier failed attempt must not fail this one.
 	if (fs.existsSync(directory)) fs.rmdirSync(directory);
 	fs.mkdirSync(directory);
 	fs.rmdirSync(directory);
