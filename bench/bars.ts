@@ -1,8 +1,8 @@
-/** The project's speed bars, from the samples of a run; pure. */
+/** Compares the samples of a run with the project's performance targets. Pure. */
 import {OPERATIONS} from './operations.ts';
 import {type Bar, overallRatio, ratio, type Sample} from './summary.ts';
 
-/** Memory of one hekafsd after the run. @param mib resident */
+/** Returns the memory target for one hekafsd, given its resident memory in MiB after the run. */
 export const memoryBar = (row: string, mib: number): Bar => ({
 	what: `${row}: resident memory of hekafsd at the end, MiB`,
 	wanted: 120,
@@ -10,7 +10,7 @@ export const memoryBar = (row: string, mib: number): Bar => ({
 	atMost: true,
 });
 
-/** Bars of the overlay over a local directory. */
+/** Returns the targets for the overlay over a local directory. */
 export const localBars = (samples: readonly Sample[]): Bar[] => {
 	const time = (seconds: 0 | 1, operation: string): number =>
 		ratio(samples, [`overlay, ${seconds} s`, `bindfs, ${seconds} s`], operation, 1, 'p50Us').median;
@@ -19,7 +19,7 @@ export const localBars = (samples: readonly Sample[]): Bar[] => {
 			['readdir', 'readdir of 1,000'],
 			['readdir-stat', 'readdir of 1,000 with stat'],
 		].map(([operation, title]): Bar => ({
-			what: `${title}, time-outs ${seconds} s: time against bindfs`,
+			what: `${title}, timeouts ${seconds} s: time against bindfs`,
 			wanted: 1.2,
 			reached: time(seconds as 0 | 1, operation!),
 			atMost: true,
@@ -27,17 +27,17 @@ export const localBars = (samples: readonly Sample[]): Bar[] => {
 	);
 	return [
 		{
-			what: 'default time-outs: throughput against bindfs, geometric mean',
+			what: 'default timeouts: throughput against bindfs, geometric mean',
 			wanted: 1,
 			reached: overallRatio(samples, ['overlay, 1 s', 'bindfs, 1 s']),
 		},
 		{
-			what: 'time-outs 0: throughput against bindfs, geometric mean',
+			what: 'timeouts 0: throughput against bindfs, geometric mean',
 			wanted: 0.8,
 			reached: overallRatio(samples, ['overlay, 0 s', 'bindfs, 0 s']),
 		},
 		{
-			what: 'time-outs 0: throughput against fuse-native, geometric mean',
+			what: 'timeouts 0: throughput against fuse-native, geometric mean',
 			wanted: 4,
 			reached: overallRatio(samples, ['overlay, 0 s', 'fuse-native, 0 s']),
 		},
@@ -45,7 +45,7 @@ export const localBars = (samples: readonly Sample[]): Bar[] => {
 	];
 };
 
-/** Bars of the overlay over GlusterFS. */
+/** Returns the targets for the overlay over GlusterFS. */
 export const glusterBars = (samples: readonly Sample[]): Bar[] => {
 	const rate = (operation: string, other: string): number =>
 		ratio(samples, ['overlay', other], operation, 1).median;

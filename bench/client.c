@@ -1,11 +1,11 @@
 /**
- * The benchmark's client: does one operation again and again below a directory, checks each result, and prints one line of
- * JSON. In C, so that its own cost is a fraction of a microsecond beside a FUSE request; what is left shows in the row of the
- * backing directory itself.
+ * The benchmark client: repeats one operation under a directory, checks each result, and prints one line of JSON. It is
+ * written in C so that its own cost is a fraction of a microsecond per operation; that overhead shows in the row for the
+ * plain backing directory.
  *
- *   client DIR prepare                              makes the files that the operations use
- *   client DIR OPERATION CLIENTS MS MIB [PID ...]   OPERATION for MS milliseconds in CLIENTS processes, or, if it is
- *                                                   sequential, until MIB are moved; PIDs: who serves DIR
+ *   client DIR prepare                              creates the files that the operations use
+ *   client DIR OPERATION CLIENTS MS MIB [PID ...]   runs OPERATION in CLIENTS processes for MS milliseconds or, if it is
+ *                                                   sequential, for MIB mebibytes; PID: the processes that serve DIR
  */
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -22,7 +22,7 @@
 #include <unistd.h>
 
 enum { FILES = 100, LISTED = 1000, READ_SIZE = 4096, WRITE_SIZE = 1024, BLOCK = 131072, CLIENTS_MAX = 64 };
-/** Latencies in buckets of a sixteenth of an octave: within 5 % of the truth, from nanoseconds to minutes. */
+/** Latency histogram with 16 buckets per power of two: accurate to 5 %, from nanoseconds to minutes. */
 enum { BUCKETS = 40 * 16 };
 
 struct result {
@@ -68,7 +68,7 @@ static void put(const char *name, int flags, const void *data, size_t size) {
 	if (close(fd) != 0) fail("close", name);
 }
 
-/** After the measurement: what was acknowledged must be there. */
+/** Verifies after the measurement that acknowledged writes are present. */
 static void expect_size(const char *name, off_t size) {
 	struct stat st;
 	if (stat(name, &st) != 0) fail("stat", name);
@@ -129,7 +129,7 @@ static void create_end(long count) {
 	}
 }
 
-/** Another beginning each time, so that a lost overwrite shows. */
+/** Returns different content for each write, so that a lost overwrite is detected. */
 static const void *version(long number) { return pattern + number % 251; }
 
 enum { OVERWRITTEN = 10 };
@@ -192,7 +192,7 @@ static void read_block(void) {
 	if (read(big, buffer, BLOCK) != BLOCK) fail("read", "big");
 	if (memcmp(buffer, pattern, BLOCK) != 0) wrong("content", "big");
 }
-/** What was read is not needed any more: the files of all rows together would fill the memory. */
+/** Deletes the file, because the files of all rows together would fill the memory. */
 static void read_end(long count) {
 	(void)count;
 	close(big);
@@ -237,7 +237,7 @@ static double bucket_middle(int bucket) {
 	return ((double)(16 + bucket % 16) + 0.5) * (double)(1ull << (octave - 4));
 }
 
-/** @param rest microseconds between two operations, which no figure but the rate contains */
+/** @param rest Pause between two operations in microseconds. It affects only the rate, not the latencies. */
 static void work(const struct operation *op, int milliseconds, long blocks, unsigned rest) {
 	struct result *result = &shared->results[me];
 	if (op->begin) op->begin();
@@ -258,7 +258,7 @@ static void work(const struct operation *op, int milliseconds, long blocks, unsi
 	if (op->end) op->end(serial);
 }
 
-/** CPU time that the processes have used so far, ended threads included, in nanoseconds. */
+/** Returns the CPU time of the processes so far in nanoseconds, including threads that have exited. */
 static uint64_t cpu_time(int count, char **pids) {
 	uint64_t sum = 0;
 	for (int i = 0; i < count; i++) {
@@ -270,7 +270,7 @@ static uint64_t cpu_time(int count, char **pids) {
 	return sum;
 }
 
-/** Waits until all clients have come to that point. Returns false when one of them has failed. */
+/** Waits until all clients have reached a barrier. Returns false if one of them has failed. */
 static int wait_for_all(volatile int *point, int clients) {
 	while (*point < clients) {
 		int status;

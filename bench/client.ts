@@ -1,4 +1,4 @@
-/** Builds and runs `bench/client.c`: only children touch what is measured. */
+/** Compiles and runs `bench/client.c`. Only child processes access the measured filesystems. */
 import {execFileSync} from 'node:child_process';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -8,13 +8,13 @@ import {type Row} from './row.ts';
 
 const SOURCE = fileURLToPath(new URL('../../bench/client.c', import.meta.url));
 const PREPARE_TIMEOUT_MS = 120_000;
-/** How long one run may take beyond the time that it measures: it makes and removes files before and after. */
+/** Extra time for a run beyond its measured duration, for creating and removing files. */
 const RUN_GRACE_MS = 120_000;
 
-/** One run's figures. */
+/** The results of one run, as printed by the client. */
 export interface Figures {
 	readonly operations: number;
-	/** Of all clients together. */
+	/** Summed over all clients. */
 	readonly perSecond: number;
 	readonly p50Us: number;
 	readonly p99Us: number;
@@ -22,10 +22,10 @@ export interface Figures {
 	readonly cpuUs: number;
 }
 
-/** How much work one run is. */
+/** The size of one run. */
 export interface Amount {
 	readonly milliseconds: number;
-	/** Of sequential operations, MiB of all clients together. */
+	/** For sequential operations: MiB summed over all clients. */
 	readonly mib: number;
 }
 
@@ -34,26 +34,32 @@ export class Client {
 
 	/**
 	 * Compiles the client.
-	 * @param directory where the program goes
-	 * @throws Error when there is no C compiler
+	 * @param directory Receives the binary.
+	 * @throws Error if there is no C compiler.
 	 */
 	constructor(directory: string) {
 		this.#program = join(directory, 'client');
 		try {
 			execFileSync('cc', ['-O2', '-o', this.#program, SOURCE], {stdio: ['ignore', 'ignore', 'pipe']});
 		} catch (cause) {
-			throw new Error('the client was not compiled; it needs a C compiler (Debian: gcc and libc6-dev)', {
-				cause,
-			});
+			throw new Error(
+				'cannot compile the benchmark client; it needs a C compiler (Debian: gcc and libc6-dev)',
+				{
+					cause,
+				},
+			);
 		}
 	}
 
-	/** Makes the files that the operations use. */
+	/** Creates the files that the operations use. */
 	async prepare(directory: string): Promise<void> {
 		await this.#run([directory, 'prepare'], PREPARE_TIMEOUT_MS);
 	}
 
-	/** @throws Error when an operation failed or its result was not what it must be */
+	/**
+	 * Measures one operation on one row.
+	 * @throws Error if an operation fails or returns a wrong result.
+	 */
 	async measure(row: Row, {name, does = name}: Operation, clients: number, amount: Amount): Promise<Figures> {
 		const {milliseconds, mib} = amount;
 		const numbers = [clients, milliseconds, mib, ...row.pids].map(String);
@@ -65,6 +71,6 @@ export class Client {
 	async #run(args: readonly string[], timeoutMs: number): Promise<string> {
 		const {code, stdout, stderr, timedOut} = await run(this.#program, args, timeoutMs);
 		if (code === 0) return stdout;
-		throw new Error(`client ${args.join(' ')}: ${timedOut ? 'does not end' : stderr.trim()}`);
+		throw new Error(`client ${args.join(' ')}: ${timedOut ? 'timed out' : stderr.trim()}`);
 	}
 }

@@ -1,4 +1,4 @@
-/** `npm run bench:files`: what takes longer, and what takes more memory, when the filesystem has many files. */
+/** `npm run bench:files`: measures how time and memory scale with the number of files. */
 import {readFileSync, writeFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
@@ -19,17 +19,17 @@ import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:files -- [--files N,N…] [--join-up-to N] [--memory] [--backups] [--write]
 
-  --files N,N…    numbers of files of 2 KiB, a hundred in a directory; each gets a new cluster (default: 100,2000)
-  --join-up-to N  with more files, leave out the second config server, which takes longest (default: 20000)
-  --memory        instead, the memory of hekafsd in all clusters at the same moments, against that of the first
-  --backups       instead, backups in the last two clusters at the same time, to compare them on a machine whose speed varies
-  --write         put the table into docs/BENCHMARKS.md
+  --files N,N…    file counts (2 KiB each, 100 per directory); each gets a new cluster (default: 100,2000)
+  --join-up-to N  above this count, skip adding a second config server, the slowest step (default: 20000)
+  --memory        instead, compare hekafsd's memory in all clusters with the first, sampled simultaneously
+  --backups       instead, run backups in the last two clusters simultaneously, to cancel out varying machine speed
+  --write         write the table to docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const END = '<!-- to here -->';
 const LIMIT = {timeoutMs: 3_600_000};
 const POLL_MS = 500;
-/** Threads that only a start needs have ended by then. */
+/** Threads that are only needed at startup have exited by then. */
 const SETTLE_MS = 15_000;
 const CHANGES = 20;
 const ARCHIVE = '/srv/backup.tar.gz';
@@ -45,7 +45,7 @@ with ThreadPoolExecutor(4) as pool: list(pool.map(fill, range(0, count, 100)))`;
 
 const CHANGE = `for n in $(seq ${CHANGES}); do echo $n >${ROOT}/many/0/new && mv ${ROOT}/many/0/new ${ROOT}/many/0/0.conf; sleep 1; done`;
 
-/** @returns how long it took, as a cell of the table */
+/** Runs the action and returns its duration as a table cell. */
 const timed = async (action: () => Promise<unknown>): Promise<string> => {
 	const startMs = performance.now();
 	await action();
@@ -65,7 +65,7 @@ const stop = async (cluster: Cluster, host: Host): Promise<void> => {
 	await cluster.daemon(host).exited;
 };
 
-/** @returns milliseconds of hekafsd's processor time a second */
+/** Changes one file per second and returns hekafsd's CPU time in milliseconds per second. */
 const whileChanging = async (host: Host): Promise<string> => {
 	const [before, startMs] = [ofDaemon(host, processorMs), performance.now()];
 	await host.run(['sh', '-c', CHANGE], LIMIT);
@@ -75,7 +75,11 @@ const whileChanging = async (host: Host): Promise<string> => {
 const untilCopied = async (node: Host, files: number): Promise<void> => {
 	const has = async (): Promise<boolean> =>
 		(JSON.parse(await node.readFile(`${SENTINELS}/status`)) as Status).copy!.files > files;
-	await waitFor(has, {deadlineMs: LIMIT.timeoutMs, intervalMs: POLL_MS, what: 'the first copy'});
+	await waitFor(has, {
+		deadlineMs: LIMIT.timeoutMs,
+		intervalMs: POLL_MS,
+		what: 'the initial mirror is complete',
+	});
 };
 
 const listAll = async (node: Host): Promise<unknown> =>
@@ -83,8 +87,8 @@ const listAll = async (node: Host): Promise<unknown> =>
 
 const HEADER = [
 	'files',
-	'making them',
-	'first copy',
+	'creating them',
+	'initial mirror',
 	'start',
 	'memory, MiB',
 	'one change a second, ms/s',
@@ -95,9 +99,9 @@ const HEADER = [
 	'joining',
 ];
 
-/** One config server has the files; all else is measured on a second node. */
+/** Creates the files on one config server and takes all other measurements on a second node. */
 const measure = async (files: number, isToJoin: boolean): Promise<readonly string[]> => {
-	// Without the log that tests want.
+	// Disables the debug logging that tests use.
 	await using cluster = await Cluster.serving(2, 1, {env: {DEBUG: ''}});
 	const [server, node] = [cluster.host(1), cluster.host(2)];
 	const cells: string[] = [];
@@ -146,29 +150,32 @@ const BACKUPS_HEADER = [
 interface Filled {
 	readonly cluster: Cluster;
 	readonly files: number;
-	/** Of each hekafsd that starts from now on. */
+	/** Environment of each hekafsd that is started later. */
 	readonly env: Record<string, string>;
 }
 
-/** With the smallest limit a node makes no copy, which would read the files, too. */
+/** The smallest limit disables the mirror, which would also read the files. */
 const NO_COPY = {HEKAFS_MIRROR_LIMIT: '1'};
 
-/** Makes the files past the overlay, which is quicker. */
+/** Creates the files directly in the private mount, which is faster than through the overlay. */
 const fillPrivately = async ({cluster, files}: Filled): Promise<void> => {
 	const server = cluster.host(1);
 	const mount = `/run/hekafs/gen/${(await statusOf(server)).gate.generation}`;
 	await server.run(['python3', '-c', FILL, mount, String(files)], LIMIT);
-	process.stderr.write(`${files} files are made\n`);
+	process.stderr.write(`created ${files} files\n`);
 };
 
-/** Else a backup that is repeated finds the contents in memory, and one that is taken once may not. */
+/** Drops the brick's page cache, so that repeated backups are as cold as the first. */
 const EVICT = `import glob, os
 for path in glob.iglob('/var/lib/hekafs/bricks/*/many/*/*'):
     file = os.open(path, os.O_RDONLY)
     os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
     os.close(file)`;
 
-/** @returns for one backup on the second node, which has nothing in its caches: its ms, then the processor ms of each program of the table */
+/**
+ * Runs one backup on the second node with cold caches. Returns the elapsed ms, then the CPU ms of each program in the
+ * table.
+ */
 const coldBackup = async (cluster: Cluster): Promise<readonly number[]> => {
 	const node = cluster.host(2);
 	await stop(cluster, node);
@@ -199,7 +206,7 @@ const backupsRow = (files: number, backups: ReadonlyArray<readonly number[]>): r
 	];
 };
 
-/** Each cluster takes one backup after the other, until all have finished one. A backup that is still under way then does not count. */
+/** Repeats backups in each cluster until all have finished one. A backup still running at that point is discarded. */
 const backupsTable = async (all: readonly Filled[]): Promise<string> => {
 	const compared = all.slice(-2);
 	const backups = compared.map((): Array<readonly number[]> => []);
@@ -219,7 +226,7 @@ const backupsTable = async (all: readonly Filled[]): Promise<string> => {
 	);
 };
 
-/** hekafsd gives memory back every two minutes (src/daemon/daemon.ts), so a rest is watched for that long. */
+/** hekafsd releases memory every two minutes (src/daemon/daemon.ts), so the idle phase lasts that long. */
 const REST_MS = 120_000;
 
 const backUp = async (node: Host): Promise<void> => {
@@ -230,20 +237,22 @@ const backUp = async (node: Host): Promise<void> => {
 type Phase = (node: Host, files: number) => Promise<unknown>;
 
 const PHASES: Readonly<Record<string, Phase>> = {
-	'first copy': untilCopied,
-	'at rest': async () => delay(REST_MS),
+	'initial mirror': untilCopied,
+	idle: async () => delay(REST_MS),
 	'one change a second': whileChanging,
 	'`ls -lR`': listAll,
 	'changes after that': whileChanging,
 	'`hfs_config backup`': backUp,
 };
 
-/** With few files these end at once. They are repeated, or a hekafsd at work would be compared with one at rest. */
+/**
+ * These phases end at once with few files. They are repeated so that a busy hekafsd is not compared with an idle one.
+ */
 const REPEATED = new Set<Phase>([listAll, backUp]);
-/** Between two repeats, so that they leave the processors to the largest cluster. */
+/** Pause between repetitions, to leave CPU time for the largest cluster. */
 const REPEAT_PAUSE_MS = 2000;
 
-/** Resolves when each cluster has gone through the phase at least once. */
+/** Resolves when each cluster has completed the phase at least once. */
 const together = async (all: readonly Filled[], phase: Phase): Promise<void> => {
 	const done = new Set<Filled>();
 	const goesOn = (): boolean => REPEATED.has(phase) && done.size < all.length;
@@ -258,13 +267,13 @@ const together = async (all: readonly Filled[], phase: Phase): Promise<void> => 
 };
 
 /**
- * All second nodes start at once and begin each phase together: hekafsd gives memory back every two minutes, so only processes of one age
- * can be compared. Each cell has the median and the most of the ratios to the first cluster.
+ * Starts all second nodes at once and runs each phase in lockstep, because hekafsd releases memory every two minutes
+ * and only processes of the same age are comparable. Each cell has the median and maximum ratio to the first cluster.
  */
 const memoryTable = async (all: readonly Filled[]): Promise<string> => {
 	for (const {cluster, env} of all) {
 		await stop(cluster, cluster.host(2));
-		// Only the second node, which starts again, makes a copy.
+		// Only the second node restarts, so only it builds a mirror.
 		delete env['HEKAFS_MIRROR_LIMIT'];
 	}
 	await Promise.all(all.map(async ({cluster}) => cluster.start(cluster.host(2))));
@@ -296,7 +305,7 @@ const {values} = parseArgs({
 	},
 });
 
-/** @param flags those that make this table, as docs/BENCHMARKS.md marks its place */
+/** Prints a table and, with --write, stores it in docs/BENCHMARKS.md under the marker for `flags`. */
 const show = (flags: string, text: string): void => {
 	process.stdout.write(`\n${text}\n`);
 	const begin = `<!-- npm run bench:files${flags} writes from here -->`;

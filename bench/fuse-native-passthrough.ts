@@ -1,6 +1,8 @@
 /**
- * The yardstick from npm: a passthrough of the operations that are measured, on `fuse-native`, written as its README shows.
- * Arguments: backing directory, mount point, seconds that the kernel may cache. Says "mounted" and serves until SIGTERM.
+ * The npm baseline: a passthrough filesystem on `fuse-native`, written as its README shows, with only the measured
+ * operations.
+ * Arguments: backing directory, mount point, kernel cache timeout in seconds. Prints "mounted" and serves until
+ * SIGTERM.
  */
 import fs from 'node:fs';
 import {createRequire} from 'node:module';

@@ -1,4 +1,4 @@
-/** The rows over GlusterFS with three servers on this machine: bare mounts, bindfs over one, and hekafsd over one of its own. */
+/** The benchmark rows over three local GlusterFS servers: bare mounts, bindfs, and hekafsd over its own mount. */
 import {mkdir, mkdtemp, realpath, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -18,11 +18,11 @@ import {Rows} from './row.ts';
 import {addTranslators, GLUSTER_CACHES} from './volfile-variants.ts';
 
 const SERVERS = 3;
-/** No default port of GlusterFS or of HekaFS, and not those of the native tests. */
+/** Avoids the default ports of GlusterFS and HekaFS, and those of the native tests. */
 export const FIRST_PORT = 34_300;
 const FILESYSTEM_ID = 'f0000000-0000-4000-8000-00000000be4c' as FilesystemId;
 
-/** As `mount -t glusterfs` has it. */
+/** The cache timeouts of `mount -t glusterfs`. */
 export const BARE = {attributeTimeoutS: 1, entryTimeoutS: 1};
 
 const serverOf = (n: number, port: number): Server => ({
@@ -32,15 +32,15 @@ const serverOf = (n: number, port: number): Server => ({
 });
 
 export interface BenchServersOptions {
-	/** What to do to each brick's volfile. */
+	/** Transforms each brick's volfile. */
 	readonly change?: ((text: string) => string) | undefined;
-	/** Whether the kernel writes their files at once; default true. */
+	/** Whether the brick directories have the synchronous-updates flag. Default: true. */
 	readonly synchronous?: boolean;
-	/** The bricks listen on the three ports behind it. */
+	/** The bricks listen on the three ports after this one. */
 	readonly firstPort?: number;
 }
 
-/** Three bricks on loopback, in a directory of their own. */
+/** Three bricks on the loopback interface, in a temporary directory. */
 export class BenchServers implements AsyncDisposable {
 	readonly directory: string;
 	readonly set: ServerSet;
@@ -86,8 +86,9 @@ export class BenchServers implements AsyncDisposable {
 	}
 
 	/**
-	 * @param change what to do to the client's volfile
-	 * @param times how long the kernel may keep attributes and names; by default as hekafsd has it below itself
+	 * Mounts the bricks.
+	 * @param change Transforms the client volfile.
+	 * @param timeouts Kernel cache timeouts. Default: those of hekafsd's private mount.
 	 */
 	async mount(
 		name: string,
@@ -115,9 +116,9 @@ export class BenchServers implements AsyncDisposable {
 
 /**
  * Starts the rows over GlusterFS.
- * @param before a clone with another build, for a row of its own
- * @param change what to do to each brick's volfile
- * @throws Error naming what the machine lacks
+ * @param before Path of a clone with an earlier build, which gets an extra row.
+ * @param change Transforms each brick's volfile.
+ * @throws Error if a prerequisite is missing.
  */
 export const startGlusterRows = async (before?: string, change?: (text: string) => string): Promise<Rows> => {
 	const rows = new Rows();

@@ -1,4 +1,4 @@
-/** The rows over a local directory: the directory itself, bindfs, fuse-native, hekafsd. */
+/** The benchmark rows over a local directory: the directory itself, bindfs, fuse-native and hekafsd. */
 import {type ChildProcess, spawn} from 'node:child_process';
 import {mkdirSync, readFileSync} from 'node:fs';
 import {join, resolve} from 'node:path';
@@ -12,13 +12,16 @@ import {type Row, Rows} from './row.ts';
 const FUSE_NATIVE = fileURLToPath(new URL('fuse-native-passthrough.js', import.meta.url));
 const MOUNT_DEADLINE_MS = 15_000;
 
-/** Seconds that the kernel may keep attributes and names. */
+/** Kernel cache timeout for attributes and dentries. */
 export type CacheSeconds = 0 | 1;
 
 const isMounted = (mountpoint: string): boolean =>
 	readFileSync('/proc/self/mountinfo', 'utf8').includes(` ${mountpoint} `);
 
-/** A program that serves a mount in the foreground until SIGTERM. @param alsoServing the processes behind it */
+/**
+ * Starts a program that serves a mount in the foreground until SIGTERM.
+ * @param alsoServing PIDs of further processes whose CPU time counts.
+ */
 const served = async (
 	name: string,
 	mountpoint: string,
@@ -46,7 +49,10 @@ const served = async (
 	};
 };
 
-/** bindfs: what a second filesystem above the backing costs, in C and without any promise of ours. @throws Error when it is missing */
+/**
+ * Starts bindfs, the baseline for the cost of a plain FUSE passthrough written in C.
+ * @throws Error if bindfs is not installed.
+ */
 export const bindfs = (
 	name: string,
 	backing: string,
@@ -62,10 +68,10 @@ export const bindfs = (
 const fuseNative = (name: string, backing: string, mountpoint: string, seconds: CacheSeconds): Promise<Row> =>
 	served(name, mountpoint, [process.execPath, FUSE_NATIVE, backing, mountpoint, String(seconds)]);
 
-/** hekafsd.js of the clone in that directory, which is built. */
+/** Returns the path of hekafsd.js in a built clone. */
 export const programOf = (clone: string): string => join(resolve(clone), 'dist/bin/hekafsd.js');
 
-/** A whole hekafsd over a directory that exists. @param program hekafsd.js of another build */
+/** Starts a complete hekafsd over an existing directory. `program` selects the hekafsd.js of another build. */
 export const hekafsd = async (
 	name: string,
 	backing: string,
@@ -92,7 +98,7 @@ export const hekafsd = async (
 	};
 };
 
-/** A directory as it is; what it lies on is somebody else's. */
+/** Returns a row for a directory that needs no setup or cleanup. */
 export const plainDirectory = (name: string, directory: string, pids: readonly number[] = []): Row => ({
 	name,
 	directory,
@@ -100,7 +106,7 @@ export const plainDirectory = (name: string, directory: string, pids: readonly n
 	[Symbol.asyncDispose]: () => Promise.resolve(),
 });
 
-/** @throws Error when the module is missing */
+/** Throws if the optional module fuse-native is not installed. */
 const assertFuseNative = async (): Promise<void> => {
 	const {code} = await run(process.execPath, ['-e', "require('fuse-native')"]);
 	if (code !== 0) throw new Error('the optional package fuse-native is not installed: npm install');
@@ -108,9 +114,9 @@ const assertFuseNative = async (): Promise<void> => {
 
 /**
  * Starts the local rows.
- * @param directory where backing directories and mount points are made
- * @param before a clone with another build, for rows of its own
- * @throws Error naming what the machine lacks
+ * @param directory Parent of the backing directories and mount points.
+ * @param before Path of a clone with an earlier build, which gets extra rows.
+ * @throws Error if a prerequisite is missing.
  */
 export const startLocalRows = async (directory: string, before?: string): Promise<Rows> => {
 	if (!hasProgram('bindfs')) throw new Error('bindfs is missing: apt-get install bindfs');

@@ -1,6 +1,6 @@
 /**
- * `npm run bench:nodes`: what a node costs at rest, and how fast all of them see a new file and follow a change of the server set, in
- * clusters of several sizes. The first three nodes are config servers.
+ * `npm run bench:nodes`: measures, for several cluster sizes, the cost of an idle node and how fast all nodes see a
+ * new file and follow a change of the server set. The first three nodes are config servers.
  */
 import {readFileSync, writeFileSync} from 'node:fs';
 import {availableParallelism} from 'node:os';
@@ -15,35 +15,35 @@ import {line, median, table} from './summary.ts';
 
 const USAGE = `Usage: npm run bench:nodes -- [--nodes N,N…] [--seconds N] [--rounds N] [--write]
 
-  --nodes N,N…  sizes of the clusters, one after the other (default: 4,12)
-  --seconds N   how long each is measured at rest (default: 120)
-  --rounds N    how often a config server retires and joins again (default: 3)
-  --write       put the table into docs/BENCHMARKS.md
+  --nodes N,N…  cluster sizes, measured in sequence (default: 4,12)
+  --seconds N   duration of the idle measurement (default: 120)
+  --rounds N    how often a config server retires and rejoins (default: 3)
+  --write       write the table to docs/BENCHMARKS.md
 `;
 const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.url));
 const BEGIN = '<!-- npm run bench:nodes writes from here -->';
 const END = '<!-- to here -->';
 const SERVERS = 3;
-/** What a cluster does after its last change has ended by then: the copy is read, heals are counted. */
+/** Time for the work after a change to finish: updating the mirror and counting heals. */
 const SETTLE_MS = 45_000;
-/** For each node that has just been started. */
+/** Time per node for the startup load to subside. */
 const CALM_MS = 500;
-/** For each node, all of which copy the initial values at once. */
+/** Time per node for mirroring the initial files, which all nodes do at once. */
 const COPY_MS = 1000;
 const CHANGE_LIMIT_MS = 300_000;
 const COMMANDS = ['retire', 'serve'] as const;
 type Command = (typeof COMMANDS)[number];
 /** After this time without a request a node counts as idle (src/heal/controller-state.ts). */
 const IDLE_MS = 15_000;
-/** From this size on something stands in for glusterd, which would cost more than all that is measured. */
+/** From this size on glusterd is faked, because it would cost more than everything that is measured. */
 const MANY = 16;
 /**
- * The size of a second cluster beside one of MANY or more; the two change their sets in turn. Many nodes at rest take a third of the
- * machine, and slow any change on it down: only this shows what is due to the size of the cluster.
+ * Size of a control cluster that runs next to a large one; the two change their sets alternately. Many idle nodes use
+ * a third of the machine and slow down any change on it, so only the comparison shows the effect of cluster size.
  */
 const BESIDE = 4;
 
-/** Milliseconds of processor time a second, and memory in MiB, of one host. */
+/** One host's CPU time in milliseconds per second, and its memory in MiB. */
 interface Cost {
 	readonly daemon: number;
 	readonly mount: number;
@@ -51,7 +51,7 @@ interface Cost {
 	readonly mib: number;
 }
 
-/** The processors' time since the start of the machine, in ticks: all of it, and what nobody used. */
+/** Returns the machine's total and idle CPU time since boot, in ticks. */
 const machineTimes = (): {readonly all: number; readonly idle: number} => {
 	const ticks = /^cpu +(.*)$/m
 		.exec(readFileSync('/proc/stat', 'latin1'))![1]!
@@ -61,7 +61,7 @@ const machineTimes = (): {readonly all: number; readonly idle: number} => {
 	return {all: ticks.reduce((sum, each) => sum + each, 0), idle: ticks[3]! + ticks[4]!};
 };
 
-/** @returns the cost of each host, and the share of the machine that was busy, from 0 to 1 */
+/** Returns the cost of each host, and the busy fraction of the machine from 0 to 1. */
 const measure = async (
 	hosts: readonly Host[],
 	seconds: number,
@@ -91,8 +91,8 @@ const measure = async (
 };
 
 /**
- * Looks for a file that does not exist yet, then waits for a signal and prints when it has found the file: seconds since 1970, which all
- * hosts of one machine agree on. Fifty that looked all the time would keep two processors busy before the file is made.
+ * Looks up a missing file, waits for a signal, then polls and prints the Unix time at which the file appeared. Without
+ * the signal, fifty pollers would saturate two CPUs before the file is created.
  */
 const READER = `import os, signal, time
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
@@ -103,7 +103,7 @@ while not os.path.exists('${ROOT}/new-file'): time.sleep(0.02)
 print('seen', time.time(), flush=True)
 signal.sigwait([signal.SIGUSR1])`;
 
-/** @returns the ms from the making of a file until all nodes have found it */
+/** Returns the milliseconds from creating a file until all nodes have seen it. */
 const untilSeen = async (hosts: readonly Host[]): Promise<number> => {
 	const readers = await Promise.all(hosts.map(async host => host.spawn(['python3', '-c', READER])));
 	for (const reader of readers) await reader.waitForOutput(/ready/);
@@ -117,8 +117,9 @@ const untilSeen = async (hosts: readonly Host[]): Promise<number> => {
 };
 
 /**
- * Writes to one open file again and again; when it is ended, prints the longest time between two successes in seconds, and its begin. Other nodes seldom
- * hear of that. Each would copy a file that is replaced, and fifty of them keep two processors busy with it.
+ * Writes to one open file in a loop. On SIGTERM it prints the longest gap between two successful writes and its start,
+ * in seconds. Writes through an open handle rarely reach other nodes; a replaced file would be mirrored by each, and
+ * fifty would saturate two CPUs.
  */
 const WRITER = `import os, signal, sys, time
 ended = []
@@ -139,11 +140,11 @@ interface Followed {
 	readonly command: Command;
 	/** From the command until all nodes use the new server set. */
 	readonly followedMs: number;
-	/** The longest pause of a writer meanwhile. */
+	/** The writer's longest pause during the change. */
 	readonly pauseMs: number;
 	/** From the command until that pause began. */
 	readonly pausedAfterMs: number;
-	/** The processor time of an ordinary node's hekafsd, and of the programs that it has run, until all are healthy again. */
+	/** CPU time of a client node's hekafsd and its subprocesses until all nodes are healthy again. */
 	readonly workMs: number;
 }
 
@@ -161,13 +162,13 @@ const follow = async (cluster: Cluster, command: Command): Promise<Followed> => 
 	const beganMs = Date.now();
 	const {exitCode, stderr} = await acting.hfs([command], {timeoutMs: CHANGE_LIMIT_MS});
 	if (exitCode !== 0) throw new Error(`hfs_config ${command}: ${stderr}\n${cluster.outputOf(acting)}`);
-	// From the logs: to ask a node's filesystem would make it follow sooner.
+	// Reads the logs, because accessing a node's filesystem would make it follow sooner.
 	const inUse = new RegExp(`^(\\S+) hekafsd: generation \\d+ in use, epoch ${epoch}$`, 'm');
 	const times: number[] = [];
 	for (const host of hosts) times.push(Date.parse((await cluster.daemon(host).waitForOutput(inUse))[1]!));
 	writer.signal('SIGTERM');
 	const [, longest, since] = await writer.waitForOutput(/longest (\S+) (\S+)\n/);
-	if (writer.output().includes('Errno')) throw new Error(`a write has failed: ${writer.output()}`);
+	if (writer.output().includes('Errno')) throw new Error(`a write failed: ${writer.output()}`);
 	for (const host of hosts) await untilSentinel(host, 'healthy', true);
 	const workMs = median(workOf().map((ms, i) => ms - before[i]!));
 	const [pauseMs, pausedAfterMs] = [Number(longest) * 1000, Number(since) * 1000 - beganMs];
@@ -181,8 +182,8 @@ const REST_HEADER = [
 	'other node: `hekafsd`',
 	'other node: private mount',
 	'other node: memory, MiB',
-	'all nodes, of the machine',
-	'the machine is busy',
+	'all nodes, share of the machine',
+	'machine busy',
 	'all see a new file',
 ];
 const CHANGE_HEADER = [
@@ -190,8 +191,8 @@ const CHANGE_HEADER = [
 	'command',
 	'all follow',
 	'other node: `hekafsd`, for the change',
-	'a writer pauses',
-	'a writer of four nodes beside them pauses',
+	'writer pause',
+	'writer pause in a four-node control cluster',
 	'ratio of the pauses',
 ];
 
@@ -220,7 +221,7 @@ const restRow = (
 	];
 };
 
-/** The changes of a cluster, and those of the small one beside it. */
+/** The measured changes of a cluster and of its control cluster. */
 type InTurn = readonly [Followed[], Followed[]];
 
 const changeRow = (count: number, command: Command, both: InTurn): string[] => {
@@ -239,13 +240,13 @@ const changeRow = (count: number, command: Command, both: InTurn): string[] => {
 	];
 };
 
-/** Without the log that tests want. */
+/** Starts a cluster without the debug logging that tests use. */
 const up = async (count: number): Promise<Cluster> =>
 	Cluster.up(count, {env: {DEBUG: ''}, glusterd: count < MANY || 'stand-in'});
 
-/** Makes the first nodes config servers, and writes the initial values. */
+/** Makes the first nodes config servers and runs `init`. */
 const found = async ({lab: {hosts}}: Cluster): Promise<void> => {
-	// All have just started on one machine: until they rest, some answer too late to found a filesystem with them.
+	// While all nodes are still starting on one machine, some respond too late for a bootstrap.
 	await delay(hosts.length * CALM_MS);
 	for (const server of hosts.slice(0, SERVERS)) {
 		await config(server, 'serve');

@@ -1,13 +1,13 @@
-/** What is measured: the operations of `bench/client.c`, and in which of the bars each counts. */
+/** The operations of `bench/client.c` that the benchmark measures. */
 
 export interface Operation {
 	readonly name: string;
 	readonly title: string;
-	/** Of `bench/client.c`, when it is measured in more than one way. */
+	/** The operation's name in `bench/client.c`, if it differs from `name`. */
 	readonly does?: string;
-	/** Measured in a tree that nobody has changed for REST_MS. */
+	/** Measured in a tree that has been unchanged for QUIESCE_MS. */
 	readonly atRest?: true;
-	/** How long it runs before it is measured, where hekafsd needs that to notice a pattern. */
+	/** Duration of an unmeasured run beforehand, for patterns that hekafsd needs time to detect. */
 	readonly warmUpMs?: number;
 	/** Changes the filesystem. */
 	readonly mutates?: true;
@@ -16,12 +16,12 @@ export interface Operation {
 }
 
 /**
- * Configuration is read far more often than it is changed: so long nobody changes anything before the readings at rest. The
- * overlay keeps what was read in the kernel once a file has not changed for 10 s (src/overlay/caches/kept-pages.ts).
+ * Idle time before the read benchmarks, since configuration is read far more often than it is changed. The overlay
+ * lets the kernel cache a file once it has been unchanged for 10 s.
  */
 export const REST_MS = 12_000;
 
-/** In the order in which they run: `seq-read` reads what `seq-write` wrote. */
+/** In execution order: `seq-read` reads what `seq-write` wrote. */
 export const OPERATIONS: readonly Operation[] = [
 	{name: 'stat-cached', title: 'stat', atRest: true},
 	{name: 'stat-forced', title: 'stat, uncached (AT_STATX_FORCE_SYNC)', atRest: true},
@@ -39,5 +39,5 @@ export const OPERATIONS: readonly Operation[] = [
 	{name: 'seq-read', title: 'sequential read, 128 KiB', sequential: true},
 ];
 
-/** How many clients work at once; each count is a line of its own. */
+/** The numbers of concurrent clients. Each gets its own table line. */
 export const CLIENTS: readonly number[] = [1, 8];

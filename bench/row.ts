@@ -1,14 +1,14 @@
-/** One row of the table: a directory to work in, and the processes that serve it. */
+/** A benchmark row: a directory to work in and the processes that serve it. */
 
 export interface Row extends AsyncDisposable {
 	readonly name: string;
-	/** Touch it from children only. */
+	/** Access it only from child processes. */
 	readonly directory: string;
-	/** Whose CPU time counts; none for a kernel filesystem. */
+	/** The processes whose CPU time counts. Empty for a kernel filesystem. */
 	readonly pids: readonly number[];
 }
 
-/** Rows that are compared with each other; the last one that is started is the first one that ends. */
+/** Rows that are compared with each other. They are disposed of in reverse order. */
 export class Rows implements AsyncDisposable {
 	readonly rows: Row[] = [];
 	readonly #below: AsyncDisposable[] = [];
@@ -17,7 +17,7 @@ export class Rows implements AsyncDisposable {
 		this.rows.push(row);
 	}
 
-	/** What must outlive the rows: bricks. */
+	/** Adds a resource that must outlive the rows, such as bricks. */
 	standOn(below: AsyncDisposable): void {
 		this.#below.push(below);
 	}

@@ -1,4 +1,7 @@
-/** `npm run bench`: one interleaved run over all rows; prints the tables, and with --write puts them into docs/BENCHMARKS.md. */
+/**
+ * `npm run bench`: measures all rows in one interleaved run and prints the tables. With --write it updates
+ * docs/BENCHMARKS.md.
+ */
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {cpus, release, tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -23,13 +26,13 @@ const DOCUMENT = fileURLToPath(new URL('../../docs/BENCHMARKS.md', import.meta.u
 
 interface Group {
 	readonly title: string;
-	/** @param before a clone with another build, which gets rows of its own */
+	/** Starts the rows. `before` is the path of a clone with an earlier build, which gets extra rows. */
 	readonly start: (directory: string, before: string | undefined) => Promise<Rows>;
 	readonly pairs: ReadonlyArray<readonly [string, string]>;
-	/** The same with and without the changes since that build. */
+	/** The pairs that compare the current build with the earlier one. */
 	readonly beforePairs: ReadonlyArray<readonly [string, string]>;
 	readonly bars: (samples: readonly Sample[]) => Bar[];
-	/** Against the time that is asked for: GlusterFS needs longer for as many operations. */
+	/** Multiplies the run time, because GlusterFS needs longer for the same number of operations. */
 	readonly timeFactor: number;
 	readonly mib: number;
 }
@@ -44,7 +47,7 @@ const GLUSTER_BEFORE_PAIRS = [
 	['overlay', 'GlusterFS A'],
 	['overlay before', 'GlusterFS A'],
 ] as const;
-/** So long that waiting outweighs the work of this machine's processors, which all servers share. */
+/** Simulated network latency, large enough to outweigh the CPU time on this machine, which all servers share. */
 const DISTANCE_MS = 3;
 
 const GROUPS: Readonly<Record<string, Group>> = {
@@ -74,7 +77,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		mib: 32,
 	},
 	distant: {
-		title: `Over GlusterFS, three servers that answer ${DISTANCE_MS} ms later`,
+		title: `Over GlusterFS, three servers with ${DISTANCE_MS} ms of added latency`,
 		start: (_directory, before) => startGlusterRows(before, volfile => answerLater(volfile, DISTANCE_MS)),
 		pairs: GLUSTER_PAIRS,
 		beforePairs: GLUSTER_BEFORE_PAIRS,
@@ -93,7 +96,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 	},
 	tls: {
 		title: 'GlusterFS with and without TLS',
-		start: async () => startVolfileRows(['as it is', 'without TLS']),
+		start: async () => startVolfileRows(['baseline', 'without TLS']),
 		pairs: [],
 		beforePairs: [],
 		bars: () => [],
@@ -101,7 +104,7 @@ const GROUPS: Readonly<Record<string, Group>> = {
 		mib: 32,
 	},
 };
-/** The others only when they are asked for. */
+/** The other groups run only when selected with --group. */
 const BY_DEFAULT = ['local', 'gluster'];
 
 const {values: options} = parseArgs({
@@ -126,7 +129,9 @@ const note = (text: string): void => {
 	process.stderr.write(`${text}\n`);
 };
 
-/** All rows take turns at each operation, in another order in each round; first the readings of a tree at rest. */
+/**
+ * Interleaves the rows for each operation and rotates their order in each round. The read-only operations run first.
+ */
 const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Sample[]> => {
 	const samples: Sample[] = [];
 	const mib = Number(options.mib ?? (options.quick ? group.mib / 8 : group.mib));
@@ -136,7 +141,7 @@ const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Samp
 	for (const atRest of [true, false]) {
 		const operations = wanted.filter(o => (o.atRest === true) === atRest);
 		if (atRest && operations.length > 0) await delay(REST_MS);
-		// Round 0 warms up: a daemon that has run for a while is what people have.
+		// Round 0 is a warm-up, because real daemons are long-running.
 		for (let round = 0; round <= rounds && operations.length > 0; round++) {
 			const turn = [...rows.slice(round % rows.length), ...rows.slice(0, round % rows.length)];
 			for (const clients of CLIENTS)
@@ -149,7 +154,7 @@ const measure = async (client: Client, {rows}: Rows, group: Group): Promise<Samp
 						if (round > 0) samples.push({round, row: name, operation, clients, perSecond, p50Us, cpuUs});
 					}
 				}
-			note(`${group.title}, ${atRest ? 'at rest' : 'changing'}: round ${round} of ${rounds}`);
+			note(`${group.title}, ${atRest ? 'unchanged tree' : 'changing tree'}: round ${round} of ${rounds}`);
 		}
 	}
 	return samples;
@@ -174,7 +179,7 @@ const machine = async (): Promise<string> => {
 	].join('\n');
 };
 
-/** What the document shows. */
+/** Formats the tables for the document. */
 const report = (group: Group, samples: readonly Sample[], memoryBars: readonly Bar[]): string =>
 	[
 		barsTable([...group.bars(samples), ...memoryBars]),
@@ -184,10 +189,10 @@ const report = (group: Group, samples: readonly Sample[], memoryBars: readonly B
 		.filter(part => part !== '')
 		.join('\n\n');
 
-/** Only printed: absolute figures of one machine, for those who look for the cause of a difference. */
+/** Formats the absolute values. They depend on the machine, so they are printed for diagnosis but not stored. */
 const details = (samples: readonly Sample[]): string =>
 	[
-		'Operations per second: median [least–most]; median latency in µs; CPU time of the serving processes per operation in µs.',
+		'Operations per second: median [min\u2013max]; median latency in µs; CPU time of the serving processes per operation in µs.',
 		...CLIENTS.map(clients => figuresTable(samples, clients)),
 	].join('\n\n');
 
@@ -205,7 +210,7 @@ const quickReport = (samples: readonly Sample[]): string =>
 const begin = (group: string): string => `<!-- npm run bench writes the group ${group} from here -->`;
 const END = '<!-- to here -->';
 
-/** Puts the group's tables in place of those that the document has. */
+/** Replaces the group's tables in the document. */
 const writeDocument = (group: string, text: string): void =>
 	writeFileSync(DOCUMENT, withGenerated(readFileSync(DOCUMENT, 'utf8'), begin(group), END, text));
 
@@ -219,10 +224,12 @@ try {
 		'sh',
 		files,
 	]);
-	if (mounted.code !== 0) throw new Error(`no tmpfs for the local rows (root is needed): ${mounted.stderr}`);
+	if (mounted.code !== 0)
+		throw new Error(`cannot mount a tmpfs for the local rows (needs root): ${mounted.stderr}`);
 	for (const name of options.group) {
 		const group = GROUPS[name];
-		if (group === undefined) throw new Error(`no group ${name}; there are ${Object.keys(GROUPS).join(', ')}`);
+		if (group === undefined)
+			throw new Error(`unknown group ${name}; choose from ${Object.keys(GROUPS).join(', ')}`);
 		await using rows = await group.start(files, options.before);
 		const samples = await measure(client, rows, group);
 		const tables = options.only === undefined ? report(group, samples, memory(rows)) : quickReport(samples);

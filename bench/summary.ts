@@ -1,4 +1,4 @@
-/** From measurements to medians, ratios and tables; pure. */
+/** Turns samples into medians, ratios and tables. Pure. */
 import {CLIENTS, type Operation, OPERATIONS} from './operations.ts';
 
 /** One run of the client. */
@@ -9,16 +9,19 @@ export interface Sample {
 	readonly clients: number;
 	readonly perSecond: number;
 	readonly p50Us: number;
-	/** Of the serving processes, per operation. */
+	/** CPU time of the serving processes per operation. */
 	readonly cpuUs: number;
 }
 
-/** @throws RangeError without values */
+/**
+ * Returns the median.
+ * @throws RangeError if there are no values.
+ */
 export const median = (values: readonly number[]): number => {
 	const sorted = [...values].sort((a, b) => a - b);
 	const upper = sorted[sorted.length >> 1];
 	const lower = sorted[(sorted.length - 1) >> 1];
-	if (upper === undefined || lower === undefined) throw new RangeError('the median of nothing');
+	if (upper === undefined || lower === undefined) throw new RangeError('cannot take the median of no values');
 	return (upper + lower) / 2;
 };
 
@@ -48,8 +51,8 @@ const pick = (
 	samples.filter(s => s.row === row && s.operation === operation && s.clients === clients);
 
 /**
- * How a figure of `row` compares with that of `other`: the two of each round are compared with each other, since they were
- * measured within a few seconds of each other.
+ * Returns the spread of the ratio of a metric between two rows. Samples are paired by round, since those were taken
+ * seconds apart.
  */
 export const ratio = (
 	samples: readonly Sample[],
@@ -65,14 +68,14 @@ export const ratio = (
 		}),
 	);
 
-/** Each operation counts once, however many ways it is measured in. */
+/** The operations without their variants, so that each counts once in a mean. */
 const ONCE = OPERATIONS.filter(o => o.does === undefined);
 
-/** Those that were measured: `--only` leaves others out. */
+/** Filters out the operations that `--only` has excluded. */
 const measuredOf = (samples: readonly Sample[], operations: readonly Operation[]): readonly Operation[] =>
 	operations.filter(o => samples.some(s => s.operation === o.name));
 
-/** Geometric mean of the throughput ratios of all operations, with every number of clients. */
+/** Returns the geometric mean of the throughput ratios over all operations and client counts. */
 export const overallRatio = (samples: readonly Sample[], rows: readonly [string, string]): number =>
 	geometricMean(
 		CLIENTS.flatMap(clients =>
@@ -85,9 +88,9 @@ const digits = (value: number): string =>
 const spreadText = ({median: middle, min, max}: Spread): string =>
 	`${digits(middle)} [${digits(min)}–${digits(max)}]`;
 
-/** One row of a Markdown table. */
+/** Formats one line of a Markdown table. */
 export const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`;
-/** A Markdown table. */
+/** Formats a Markdown table. */
 export const table = (head: readonly string[], body: ReadonlyArray<readonly string[]>): string =>
 	[line(head), line(head.map(() => '---')), ...body.map(line)].join('\n');
 
@@ -100,7 +103,7 @@ const cell = (found: readonly Sample[], {sequential}: Operation): string => {
 	return `${spreadText(rate)}${unit}; ${digits(median(found.map(s => s.p50Us)))}; ${digits(cpu)}`;
 };
 
-/** The figures themselves: a line per operation, a column per row. */
+/** Formats the absolute values, with a line per operation and a column per row. */
 export const figuresTable = (samples: readonly Sample[], clients: number): string => {
 	const rows = [...new Set(samples.map(s => s.row))];
 	return table(
@@ -109,7 +112,7 @@ export const figuresTable = (samples: readonly Sample[], clients: number): strin
 	);
 };
 
-/** How long one client waits: a line per operation, a column per row. */
+/** Formats the single-client latencies, with a line per operation and a column per row. */
 export const latencyTable = (samples: readonly Sample[]): string => {
 	const rows = [...new Set(samples.map(s => s.row))];
 	const latency = (row: string, operation: string): string =>
@@ -120,7 +123,7 @@ export const latencyTable = (samples: readonly Sample[]): string => {
 	);
 };
 
-/** The ratios of throughput for some pairs of rows: a line per operation and number of clients. */
+/** Formats the throughput ratios of pairs of rows, with a line per operation and client count. */
 export const ratiosTable = (
 	samples: readonly Sample[],
 	pairs: ReadonlyArray<readonly [string, string]>,
@@ -139,12 +142,12 @@ export const ratiosTable = (
 	);
 };
 
-/** A bar of the project, and what was reached. */
+/** A performance target and the measured value. */
 export interface Bar {
 	readonly what: string;
 	readonly wanted: number;
 	readonly reached: number;
-	/** Whether less is better. */
+	/** Whether lower is better. */
 	readonly atMost?: true;
 }
 
@@ -153,7 +156,7 @@ export const isMet = ({wanted, reached, atMost}: Bar): boolean =>
 
 export const barsTable = (bars: readonly Bar[]): string =>
 	table(
-		['bar', 'wanted', 'reached', ''],
+		['target', 'goal', 'measured', ''],
 		bars.map(bar => [
 			bar.what,
 			`${bar.atMost === true ? '≤' : '≥'} ${bar.wanted}`,

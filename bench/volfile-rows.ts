@@ -1,4 +1,4 @@
-/** Rows that differ in one translator or option of the volfiles: what each is worth, on the same machine at the same time. */
+/** Benchmark rows that differ in one translator or volfile option, to measure its effect. */
 import {mkdir} from 'node:fs/promises';
 import {join} from 'node:path';
 import {BARE, BenchServers, FIRST_PORT} from './gluster-rows.ts';
@@ -14,9 +14,9 @@ const afr =
 	text =>
 		addOptions(text, 'cluster/replicate', options);
 
-/** Changes to the client's volfile, over the same bricks. */
+/** Variants of the client volfile, all over the same bricks. */
 const CLIENTS: Readonly<Record<string, Change>> = {
-	'as it is': asItIs,
+	baseline: asItIs,
 	'post-op-delay-secs 0': afr({'post-op-delay-secs': '0'}),
 	'eager-lock on': text => text.replace('eager-lock off', 'eager-lock on'),
 	'ensure-durability off': afr({'ensure-durability': 'off'}),
@@ -25,7 +25,7 @@ const CLIENTS: Readonly<Record<string, Change>> = {
 	'client: event-threads 2': text => addOptions(text, 'protocol/client', {'event-threads': '2'}),
 };
 
-/** Takes a translator out: what is above it stands on what is below. */
+/** Removes a translator and connects its parent to its subvolume. */
 const without = (volfile: string, name: string): string => {
 	const [whole, below] =
 		new RegExp(`volume ${name}\\n[^]*?subvolumes (\\S+)\\nend-volume\\n\\n?`).exec(volfile) ?? [];
@@ -33,14 +33,14 @@ const without = (volfile: string, name: string): string => {
 	return volfile.replace(whole, '').replace(`subvolumes ${name}\n`, `subvolumes ${below!}\n`);
 };
 
-/** Bricks that lose with the power what they have acknowledged, as GlusterFS' own do (ADR-0069). */
+/** Bricks that can lose acknowledged writes in a power cut, as with the GlusterFS defaults (ADR-0069). */
 const FORGETFUL = 'bricks: not durable';
 
 /** HekaFS cannot run like this; the row shows what TLS costs. */
 const CLEAR_TEXT = 'without TLS';
 const withoutTls: Change = text => text.replaceAll(/^.*transport\.socket\.ssl-.*\n/gm, '');
 
-/** Changes to the bricks' volfiles, each with bricks of its own. */
+/** Variants of the brick volfile. Each gets its own bricks. */
 const BRICKS: Readonly<Record<string, Change>> = {
 	[FORGETFUL]: text => without(text, 'durable'),
 	[CLEAR_TEXT]: withoutTls,
@@ -51,9 +51,9 @@ const BRICKS: Readonly<Record<string, Change>> = {
 };
 
 /**
- * Starts a mount for each change.
- * @param only The names of the rows to start; all by default.
- * @throws Error naming what the machine lacks
+ * Starts a mount for each variant.
+ * @param only The names of the rows to start. Default: all.
+ * @throws Error if a prerequisite is missing.
  */
 export const startVolfileRows = async (only?: readonly string[]): Promise<Rows> => {
 	const wanted = (changes: typeof CLIENTS) =>

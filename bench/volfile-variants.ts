@@ -1,11 +1,11 @@
-/** Changes to the text of a volfile, for measuring what a translator or an option is worth. */
+/** Edits volfile text, to measure the effect of a translator or an option. */
 
-/** A translator to be put right below the topmost one (`debug/io-stats`). */
+/** A translator to insert directly below the topmost one (`debug/io-stats`). */
 export type Added = readonly [name: string, type: string, options?: Readonly<Record<string, string>>];
 
 /**
- * Adds translators to a volfile of `src/volfile/`, right below its `debug/io-stats`, where requests come from.
- * @param added lowest first
+ * Inserts translators directly below a volfile's `debug/io-stats`, where requests enter.
+ * @param added Ordered from the bottom up.
  */
 export const addTranslators = (volfile: string, added: readonly Added[]): string => {
 	const stats = /volume \S+\n {4}type debug\/io-stats\n {4}subvolumes (\S+)\nend-volume/.exec(volfile);
@@ -23,7 +23,7 @@ export const addTranslators = (volfile: string, added: readonly Added[]): string
 	);
 };
 
-/** A brick that begins to work on each request so much later, as if it were far away. Threads of their own do the waiting. */
+/** Makes a brick delay each request, to simulate network latency. The delays run in separate threads. */
 export const answerLater = (brickVolfile: string, milliseconds: number): string =>
 	addTranslators(brickVolfile, [
 		['later', 'debug/delay-gen', {'delay-percentage': '100', 'delay-duration': String(milliseconds * 1000)}],
@@ -41,8 +41,8 @@ export const addOptions = (
 };
 
 /**
- * Puts the lowest translators of a volfile without branches on one another in another order.
- * @param names all of them, lowest first
+ * Reorders the lowest translators of a volfile that has no branches.
+ * @param names The translators to reorder, from the bottom up.
  */
 export const stackTranslators = (volfile: string, names: readonly string[]): string => {
 	const blocks = new Map(
@@ -59,7 +59,7 @@ export const stackTranslators = (volfile: string, names: readonly string[]): str
 		.join('\n');
 };
 
-/** GlusterFS' own client-side caches, as a glusterd would put them together. */
+/** GlusterFS' client-side caches, stacked as glusterd would stack them. */
 export const GLUSTER_CACHES: readonly Added[] = [
 	['write-behind', 'performance/write-behind'],
 	['open-behind', 'performance/open-behind'],
