@@ -1,5 +1,6 @@
 #!/bin/bash
-# coverage.sh DIR: from the V8 coverage in DIR (NODE_V8_COVERAGE), checks that the files without I/O are covered to 100 % of their lines.
+# coverage.sh DIR: checks that the files without I/O have 100 % line coverage in the V8 coverage data in DIR
+# (NODE_V8_COVERAGE).
 set -eu
 cd "$(dirname "$0")/.."
 shopt -s globstar
@@ -10,7 +11,7 @@ pure=(
 include=()
 for source in "${pure[@]}"; do
 	compiled=dist/${source%.ts}.js
-	# A file with nothing but types compiles to nothing that could run.
+	# Skip files that contain only types and therefore no executable code.
 	grep -qvE '^[[:space:]]*(//.*|/?\*.*|export \{\};|)$' "$compiled" && include+=(--include "$source")
 done
 exec npx c8 report --temp-directory "$1" --all --exclude-after-remap "${include[@]}" \

@@ -1,14 +1,15 @@
-# Finds what tests left behind. Sourced by run-tests; needs $TMPDIR (the tests' own) and $HEKAFS_TEST_RUN (their mark, exported).
+# Finds what tests left behind. Sourced by run-tests; needs $TMPDIR (private to the run) and $HEKAFS_TEST_RUN (its
+# exported marker).
 # shellcheck shell=bash
 
-# FUSE and overlay mounts outside the directory for temporary files, one "type mount-point" a line. What lies in there and
-# not below $TMPDIR belongs to somebody else on this machine. fusectl, the kernel's control files, is mounted by whoever needs it
-# first (systemd, as a rule) and stays.
+# Prints "type mount-point" for each FUSE and overlay mount outside the system's temporary directory. Mounts in there
+# but not under $TMPDIR belong to other users of the machine. fusectl is excluded: it is mounted on first use, usually
+# by systemd, and stays.
 list_mounts() {
 	awk '{for (i = 7; $i != "-"; i++); print $(i + 1), $5}' /proc/self/mountinfo | grep -E '^(fuse(\.[^ ]*|blk)?|overlay) ' |
 		grep -vF -- " ${TMPDIR%/hekafs-run.*}/" || true
 }
-# Mounts below the tests' own directory, of whatever type.
+# Prints all mounts under the run's own directory.
 own_mounts() { awk '{print $5}' /proc/self/mountinfo | grep -F -- "${TMPDIR%/tmp}/" || true; }
 list_network() {
 	command -v ip >/dev/null || return 0
@@ -19,7 +20,7 @@ list_network() {
 	} 2>/dev/null | awk '{print $1, $2}'
 }
 
-# Processes that inherited the mark, whatever they are and in whichever namespace, except this shell and its own children.
+# Prints the processes in any namespace that inherited the marker, except this shell and its children.
 marked_processes() {
 	local directory pid
 	for directory in /proc/[0-9]*; do
@@ -39,7 +40,7 @@ remember_state() {
 # Lines of $2 that are not in $1.
 added() { comm -13 <(sort -u <<<"$1") <(sort -u <<<"$2") | grep . || true; }
 
-# Names what is left; returns 1 when there is something. Ends nothing: who reads this should find out why.
+# Reports leftovers and returns 1 if there are any. It removes nothing, so that the cause can be investigated.
 find_leftovers() {
 	local what found=0
 	report() {

@@ -1,16 +1,17 @@
-# GlusterFS as the other Debian release has it, beside the machine's own. Sourced by run-tests; needs $root (the clone).
+# Provides the other Debian release's GlusterFS next to the installed one. Sourced by run-tests; needs $root (the
+# clone).
 # shellcheck shell=bash
 
-# libaio: Debian 13 has it under another name than 10.3 looks for.
+# libaio1: Debian 13 ships it under a different name than GlusterFS 10.3 needs.
 readonly OTHER_GLUSTER_PACKAGES='glusterfs-(cli|client|common|server)|lib(gfapi|gfchangelog|gfrpc|gfxdr|glusterd|glusterfs)0|libaio1'
-# Tests of both versions in one cluster look for it there (native-tests/support/other-gluster.ts).
+# The mixed-version tests expect this path (native-tests/support/other-gluster.ts).
 other_gluster=$root/.other-gluster
 
 # 10.3 is in Debian 12, 11.1 in its backports; those packages run on Debian 13, too.
 other_suite() { [[ $(glusterfs --version) == 'glusterfs 10.'* ]] && echo bookworm-backports || echo bookworm; }
 
-# Its packages, from the mirror that the machine uses, checked by the keys of Debian; the machine's own lists stay as they are.
-# $1: directory for them, $2: suite
+# fetch_other_gluster DIRECTORY SUITE: downloads the packages from the machine's Debian mirror, verified with Debian's
+# keys, without touching the machine's package lists.
 fetch_other_gluster() {
 	local mirror options packages
 	mirror=$(apt-cache policy | sed -nE 's!^ *[0-9]+ (http[^ ]*/debian) [^ ]*/main .*!\1!p' | head -n 1)
@@ -25,14 +26,14 @@ fetch_other_gluster() {
 	) >"$1/log" 2>&1
 }
 
-# Unpacks it, unless that was done before; 1 when the packages can't be had, with the reason.
+# Unpacks the packages unless that was done before. If they cannot be downloaded, prints the reason and returns 1.
 install_other_gluster() {
 	local suite package work
 	suite=$(other_suite)
 	[ "$(cat "$other_gluster/suite" 2>/dev/null)" = "$suite" ] && return 0
 	work=$(mktemp -d)
 	if ! fetch_other_gluster "$work" "$suite"; then
-		say "GlusterFS of $suite can not be fetched: $(grep -m 1 '^E: ' "$work/log")"
+		say "cannot download GlusterFS from $suite: $(grep -m 1 '^E: ' "$work/log")"
 		rm -r "$work"
 		return 1
 	fi
@@ -42,7 +43,7 @@ install_other_gluster() {
 	rm -r "$work"
 }
 
-# Before a command: it finds the other version in the place of the machine's own; nobody else does.
+# Command prefix that overlays the other version on /usr for that command only.
 # shellcheck disable=SC2016,SC2034 # The inner shell expands it; run-tests reads it.
 readonly WITH_OTHER_GLUSTER=(unshare --mount --propagation private
 	sh -c 'mount -t overlay -o "lowerdir=$1/usr:/usr" overlay /usr && shift && exec "$@"' sh "$other_gluster")

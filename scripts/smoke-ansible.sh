@@ -1,7 +1,7 @@
 #!/bin/bash
-# smoke-ansible.sh DEB: makes a cluster of three hosts with the playbook in examples/ansible, as its README tells; again; with fewer servers;
-# removes a host and joins it again; rotates the keys; upgrades it.
-# The hosts are booted by systemd, over this machine's root, and Ansible reaches them through their namespaces instead of ssh.
+# smoke-ansible.sh DEB: creates a cluster of three hosts with the playbook in examples/ansible, then reruns it,
+# retires a server, removes and rejoins a host, rotates the keys and upgrades. The hosts boot systemd on an overlay of
+# this machine's root, and Ansible reaches them with nsenter instead of ssh.
 set -eu
 here=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")" && pwd)
 
@@ -51,7 +51,7 @@ mount --make-rprivate /
 mount -t proc proc /proc
 cat >"$work/enter" <<'SH'
 #!/bin/sh
-# What Ansible takes for ssh: [OPTIONS] HOST COMMAND…
+# Replaces ssh for Ansible: [OPTIONS] HOST COMMAND…
 while :; do
 	case ${1:-} in
 	-o) shift 2 ;;
@@ -66,7 +66,7 @@ SH
 chmod +x "$work/enter"
 ip link add hosts type bridge
 ip link set hosts up
-# Each smoke-host.sh cleans up behind its systemd.
+# Each smoke-host.sh cleans up after its systemd has exited.
 trap 'kill -KILL $(cat "$work"/h?/system) 2>/dev/null; wait' EXIT
 printf '127.0.0.1 localhost\n10.0.0.1 h1\n10.0.0.2 h2\n10.0.0.3 h3\n' >"$work/hosts"
 for i in 1 2 3; do
@@ -92,20 +92,20 @@ play "three new hosts become a cluster" first.deb three
 for host in h1 h2 h3; do must "$host is healthy, and one of three servers" $host 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 3 ]'; done
 must "h1 writes" h1 'echo kept >/etc/hekafs/file'
 must "h3 reads it" h3 'grep kept /etc/hekafs/file'
-play "again" first.deb three
+play "the playbook runs again" first.deb three
 unchanged "nothing is changed the second time"
-play "h3 leaves the servers" first.deb two
+play "h3 is retired" first.deb two
 must "two servers are left" h3 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 2 ]'
 play "h3 is removed" first.deb removed
-must "its key is revoked" h1 'hfs_config members | grep -E "^h3 +- +removed"'
-must "it has noticed" h3 'timeout 60 sh -c "until grep not-joined /etc/hekafs/.hekafs/reason; do sleep 0.2; done"'
-play "the removal again" first.deb removed
+must "the key of h3 is revoked" h1 'hfs_config members | grep -E "^h3 +- +removed"'
+must "h3 reports its removal" h3 'timeout 60 sh -c "until grep not-joined /etc/hekafs/.hekafs/reason; do sleep 0.2; done"'
+play "the removal runs again" first.deb removed
 unchanged "nothing is removed twice"
 play "h3 joins and becomes a server again" first.deb three
-must "three servers" h1 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 3 ]'
+must "there are three servers" h1 'hfs_config status && [ "$(grep -c . /etc/hekafs/.hekafs/servers)" = 3 ]'
 for host in h1 h2 h3; do must "the journal of $host has Ansible's commands and no token" $host 'journalctl >/tmp/journal && grep -q "ansible.*command" /tmp/journal && ! grep "hekafs1[.]" /tmp/journal'; done
 must "the fingerprints are saved" h1 'hfs_config members --json | grep -oE "[0-9a-f]{64}" >/tmp/fingerprints'
 play "all keys are rotated" first.deb three rotate-keys.yml
 must "three nodes are up, each with a new key" h1 '[ "$(hfs_config members | grep -c " up ")" = 3 ] && ! hfs_config members --json | grep -Ff /tmp/fingerprints'
 play "the next version is installed, one host after the other" second.deb three
-for host in h1 h2 h3; do must "$host runs it" $host 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\"" && grep kept /etc/hekafs/file'; done
+for host in h1 h2 h3; do must "$host runs the new version" $host 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\"" && grep kept /etc/hekafs/file'; done

@@ -1,19 +1,19 @@
-# Boots the root directory of smoke-root.sh with systemd. Sourced by bash, after it, in a namespace of processes of its own.
-# Sets $booted (what ends when the machine is off) and $system (its systemd).
+# Boots the root directory of smoke-root.sh with systemd. Sourced by bash after that script, in a private PID
+# namespace. Sets $booted (a process that exits at power-off) and $system (the PID of systemd).
 # shellcheck shell=bash disable=SC2154
 groups=() system='' booted=''
 
 boot() {
 	local top group file tries=0
 	mount -t proc proc /proc
-	# Machines that are made from images forbid packages to start services.
+	# Container and cloud images forbid packages to start services.
 	rm -f "$root/usr/sbin/policy-rc.d"
-	# systemd puts its services into control groups below its own: it gets one in each hierarchy, and sees that as the top.
+	# systemd creates its services' cgroups under its own, so give it one in each hierarchy as its root.
 	while read -r top; do
 		group=$top/$(tr / - <<<"${work#/}")
 		mkdir "$group"
 		groups+=("$group")
-		# A new group of cpuset has no processor, and takes nobody in.
+		# A new cpuset cgroup has no CPUs and accepts no process.
 		for file in cpuset.cpus cpuset.mems; do [ ! -e "$group/$file" ] || cat "$top/$file" >"$group/$file"; done
 	done < <(awk '{for (i = 7; $i != "-"; i++); if ($(i + 1) ~ /^cgroup2?$/) print $5}' /proc/self/mountinfo)
 	trap switch_off EXIT

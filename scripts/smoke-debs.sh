@@ -1,7 +1,8 @@
-# Sourced by bash; needs $work.
+# Prepares the packages for the smoke tests. Sourced by bash; needs $work.
 # shellcheck shell=bash disable=SC2154
 
-# make_debs DEB: $work/debs gets it as first.deb, and as second.deb the same files under a later version: what an upgrade brings.
+# make_debs DEB: copies DEB to $work/debs/first.deb, and builds second.deb with the same files and a later version,
+# for upgrades.
 make_debs() {
 	cp "$1" "$work/debs/first.deb"
 	dpkg-deb -R "$1" "$work/next"

@@ -1,13 +1,13 @@
 #!/bin/bash
-# Installs the Debian package in a root directory and namespaces of its own: founds, mounts, writes, upgrades, removes, purges,
-# installs again; prints a line for each thing that is as it should be, and ends with 1 at the first that is not.
+# Tests the Debian package in a private root directory and namespaces: bootstrap, mount, write, upgrade, remove, purge
+# and reinstall. Prints a line per check and exits with 1 at the first failure.
 usage() {
 	cat <<'USAGE'
 Usage: scripts/smoke-package.sh [--debootstrap] [--systemd] DEB
 
-  --debootstrap   in a fresh Debian 12 that debootstrap makes (minutes, needs the mirror: npm run smoke); without it in an
-                  overlay over this machine's root, which must have the packages that DEB depends on
-  --systemd       on a machine that systemd has booted, in a container; without it nothing but the package runs
+  --debootstrap   use a fresh Debian 12 from debootstrap (takes minutes and needs a Debian mirror: npm run smoke);
+                  default: an overlay on this machine's root, which must have the dependencies of DEB
+  --systemd       boot the root directory with systemd in a container; default: run only the package's programs
 USAGE
 }
 set -eu
@@ -42,7 +42,7 @@ if [ "$clean" = yes ]; then
 	mount --bind "$work/debs" "$work/root/mnt"
 	cp /etc/resolv.conf "$work/root/etc/resolv.conf" 2>/dev/null || true
 	for file in /etc/apt/apt.conf.d/*proxy*; do [ ! -e "$file" ] || cp "$file" "$work/root/etc/apt/apt.conf.d/"; done
-	# What needs the network is done before the namespace without one.
+	# Install now, because the test's network namespace has no connectivity.
 	printf '#!/bin/sh\nexit 101\n' >"$work/root/usr/sbin/policy-rc.d"
 	chmod +x "$work/root/usr/sbin/policy-rc.d"
 	chroot "$work/root" sh -c 'apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends /mnt/first.deb iproute2' >"$work/apt.log" 2>&1 || {

@@ -1,9 +1,10 @@
-# A root directory to try the Debian package in, and how steps are tried there. Sourced by bash in namespaces of their own; needs $work
-# (made by smoke-package.sh), $clean, and a function inside that runs a command in that root.
+# Sets up a root directory for testing the Debian package, and runs checks in it. Sourced by bash in private
+# namespaces; needs $work (created by smoke-package.sh), $clean, and a function `inside` that runs a command in that
+# root.
 # shellcheck shell=bash
 root=$work/root
 
-# Its own: systemd and the package's scripts may change what is in there.
+# Creates a private /dev, because systemd and the package's scripts may change it.
 make_devices() {
 	local name
 	mount -t tmpfs -o mode=755 tmpfs "$1"
@@ -22,7 +23,7 @@ make_root() {
 	mount --make-rprivate /
 	if [ "$clean" = no ]; then
 		mount -t overlay -o "lowerdir=/,upperdir=$work/upper,workdir=$work/overlay-work" overlay "$root"
-		# The package brings its own.
+		# The package ships these programs itself.
 		rm -f "$root"/usr/bin/node "$root"/usr/local/bin/{node,hekafsd,hfs_config}
 	fi
 	mkdir -p "$root/var/lib/hekafs" "$root/var/lib/glusterd"
@@ -53,6 +54,6 @@ step() { # step WHAT COMMAND…: the command must succeed within a minute
 	echo "✔ $what"
 }
 shell() { step "$1" sh -c "$2"; }
-# until_true SHELL_TEXT as words of a step: tries for 40 s.
+# Retries a shell command for 40 s.
 wait_until='i=0; until eval "$0"; do i=$((i + 1)); [ $i -lt 400 ] || exit 1; sleep 0.1; done'
 eventually() { step "$1" sh -c "$wait_until" "$2"; }

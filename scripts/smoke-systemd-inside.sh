@@ -1,5 +1,6 @@
 #!/bin/bash
-# The part of smoke-package.sh --systemd that runs in namespaces of its own: smoke-systemd-inside.sh WORK CLEAN. Not to be called by hand.
+# smoke-systemd-inside.sh WORK CLEAN: the part of smoke-package.sh --systemd that runs in private namespaces.
+# Internal.
 set -eu
 work=$1 clean=$2
 . "$(dirname "$0")/smoke-root.sh"
@@ -8,22 +9,22 @@ make_root
 boot
 
 eventually "systemd has booted the machine" 'systemctl is-active basic.target'
-shell "dpkg installs it" 'dpkg --force-unsafe-io -i /mnt/first.deb'
-shell "the service runs, and it is mounted" 'systemctl is-active hekafsd && grep -q " /etc/hekafs fuse.hekafs " /proc/mounts'
-shell "hfs_config serve founds a filesystem" 'hfs_config serve --found && hfs_config init'
-eventually "it is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
-shell "it can be written" 'echo kept >/etc/hekafs/file'
+shell "dpkg installs the package" 'dpkg --force-unsafe-io -i /mnt/first.deb'
+shell "the service runs and has mounted" 'systemctl is-active hekafsd && grep -q " /etc/hekafs fuse.hekafs " /proc/mounts'
+shell "hfs_config serve bootstraps a filesystem" 'hfs_config serve --found && hfs_config init'
+eventually "the filesystem is healthy" 'test -e /etc/hekafs/.hekafs/healthy'
+shell "the filesystem is writable" 'echo kept >/etc/hekafs/file'
 shell "no unit failed" 'systemctl --failed --no-legend; [ -z "$(systemctl --failed --no-legend | grep hekafs)" ]'
 
 
 main_pid='systemctl show --property MainPID --value hekafsd'
-shell "it is killed" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/pid)"
-eventually "systemd starts it again, and the files are there" "[ \$($main_pid) != \$(cat /tmp/pid) ] && test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file"
-shell "its main thread is stuck" 'mkdir /run/systemd/system/hekafsd.service.d && printf "[Service]\nWatchdogSec=3\n" >/run/systemd/system/hekafsd.service.d/soon.conf &&
+shell "hekafsd is killed" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/pid)"
+eventually "systemd restarts hekafsd, and the files are there" "[ \$($main_pid) != \$(cat /tmp/pid) ] && test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file"
+shell "hekafsd hangs" 'mkdir /run/systemd/system/hekafsd.service.d && printf "[Service]\nWatchdogSec=3\n" >/run/systemd/system/hekafsd.service.d/soon.conf &&
 	systemctl daemon-reload && systemctl restart hekafsd'" && $main_pid >/tmp/pid && kill -STOP \$(cat /tmp/pid)"
-eventually "the watchdog ends it, and it is back" "[ \$($main_pid) != \$(cat /tmp/pid) ] && test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file"
+eventually "the watchdog restarts hekafsd" "[ \$($main_pid) != \$(cat /tmp/pid) ] && test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file"
 
-shell "systemctl stop ends all of it" 'rm /run/systemd/system/hekafsd.service.d/soon.conf && systemctl daemon-reload && systemctl stop hekafsd && ! grep -E "fuse.(hekafs|glusterfs)" /proc/mounts && ! pgrep -l "gluster(fs|fsd)$"'
+shell "systemctl stop leaves no mount or process" 'rm /run/systemd/system/hekafsd.service.d/soon.conf && systemctl daemon-reload && systemctl stop hekafsd && ! grep -E "fuse.(hekafs|glusterfs)" /proc/mounts && ! pgrep -l "gluster(fs|fsd)$"'
 cat >"$work/debs/reader.service" <<'UNIT'
 [Unit]
 RequiresMountsFor=/etc/hekafs
@@ -33,31 +34,31 @@ After=hekafsd.service
 Type=oneshot
 ExecStart=/bin/grep kept /etc/hekafs/file
 UNIT
-shell "a unit that needs the configuration gets it, as INSTALL.md says" 'cp /mnt/reader.service /run/systemd/system && systemctl daemon-reload && systemctl start reader'
+shell "a dependent unit can read the configuration, as in INSTALL.md" 'cp /mnt/reader.service /run/systemd/system && systemctl daemon-reload && systemctl start reader'
 
-shell "somebody has a lock" 'setsid flock /etc/hekafs/lock sh -c "exec 3>/etc/hekafs/open; while echo line >&3; do sleep 0.1; done" >/dev/null 2>&1 & sleep 1; ! flock -n /etc/hekafs/lock true'
-shell "dpkg upgrades it" "$main_pid >/tmp/pid && dpkg --force-unsafe-io -i /mnt/second.deb"
+shell "a client holds a lock" 'setsid flock /etc/hekafs/lock sh -c "exec 3>/etc/hekafs/open; while echo line >&3; do sleep 0.1; done" >/dev/null 2>&1 & sleep 1; ! flock -n /etc/hekafs/lock true'
+shell "dpkg upgrades the package" "$main_pid >/tmp/pid && dpkg --force-unsafe-io -i /mnt/second.deb"
 shell "the new program runs" 'hfs_config status --json | grep -qE "\"version\": ?\"[^\"]*[+]next\""'
-goes_on='! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && sleep 1 && [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]'
-shell "the lock is held, and the file is written to" "$goes_on"
-shell "a reload that can't take the settings says so and changes nothing" 'cp /etc/hekafs.conf /tmp/conf && echo "nonsense = 1" >>/etc/hekafs.conf && ! systemctl reload hekafsd && ! hfs_config reload 2>/tmp/why && grep nonsense /tmp/why && cp /tmp/conf /etc/hekafs.conf'
-shell "two reloads right after each other" 'systemctl reload hekafsd && systemctl reload hekafsd && ! flock -n /etc/hekafs/lock true'
-shell "all in the same process" "[ \$($main_pid) = \$(cat /tmp/pid) ]"
-shell "a restart, too, keeps the lock and the open file" "systemctl restart hekafsd && [ \$($main_pid) != \$(cat /tmp/pid) ] && $goes_on"
-shell "it is killed once more" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/pid)"
-eventually "the next one goes on with both" "[ \$($main_pid) != \$(cat /tmp/pid) ] && $goes_on && pkill -f '[w]hile echo line'"
+client_survives='! flock -n /etc/hekafs/lock true && lines=$(wc -l </etc/hekafs/open) && sleep 1 && [ "$(wc -l </etc/hekafs/open)" -gt "$lines" ]'
+shell "the lock is held, and the file is written to" "$client_survives"
+shell "a reload with invalid settings fails and changes nothing" 'cp /etc/hekafs.conf /tmp/conf && echo "nonsense = 1" >>/etc/hekafs.conf && ! systemctl reload hekafsd && ! hfs_config reload 2>/tmp/why && grep nonsense /tmp/why && cp /tmp/conf /etc/hekafs.conf'
+shell "two reloads in a row succeed" 'systemctl reload hekafsd && systemctl reload hekafsd && ! flock -n /etc/hekafs/lock true'
+shell "the PID is unchanged" "[ \$($main_pid) = \$(cat /tmp/pid) ]"
+shell "a restart, too, keeps the lock and the open file" "systemctl restart hekafsd && [ \$($main_pid) != \$(cat /tmp/pid) ] && $client_survives"
+shell "hekafsd is killed again" "$main_pid >/tmp/pid && kill -KILL \$(cat /tmp/pid)"
+eventually "the lock and the open file survive" "[ \$($main_pid) != \$(cat /tmp/pid) ] && $client_survives && pkill -f '[w]hile echo line'"
 eventually "healthy again" 'test -e /etc/hekafs/.hekafs/healthy'
 
-shell "umount stops what a line of fstab has mounted" 'systemctl stop hekafsd && echo "hekafs /etc/hekafs hekafs _netdev,nofail 0 0" >>/etc/fstab && systemctl daemon-reload && mount /etc/hekafs &&
+shell "umount stops a daemon started from fstab" 'systemctl stop hekafsd && echo "hekafs /etc/hekafs hekafs _netdev,nofail 0 0" >>/etc/fstab && systemctl daemon-reload && mount /etc/hekafs &&
 	systemctl is-active hekafsd etc-hekafs.mount && umount /etc/hekafs && ! systemctl is-active hekafsd'
-shell "systemd mounts it, too" 'systemctl start etc-hekafs.mount && systemctl is-active hekafsd'
+shell "the mount unit starts the service" 'systemctl start etc-hekafs.mount && systemctl is-active hekafsd'
 eventually "healthy" 'test -e /etc/hekafs/.hekafs/healthy'
-shell "dpkg removes it; the daemon ends" 'dpkg -r hekafs && ! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist"'
-shell "dpkg installs it again, beside a repository of /etc" 'git init -q /etc && dpkg --force-unsafe-io -i /mnt/first.deb && grep -x /hekafs/ /etc/.gitignore'
-shell "a daemon runs that is not the service's" 'systemctl disable --now hekafsd && hekafsd --daemonize && cat /run/hekafs/hekafsd.pid >/tmp/pid'
-shell "dpkg upgrades it, and that one goes over" 'dpkg --force-unsafe-io -i /mnt/second.deb && [ "$(cat /run/hekafs/hekafsd.pid)" = "$(cat /tmp/pid)" ] && [ /proc/$(cat /tmp/pid)/exe -ef /usr/lib/hekafs/bin/node ] && ! systemctl is-active hekafsd'
-eventually "healthy with it" 'test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file'
-shell "dpkg removes it; that one ends, too, before git would take the files" 'dpkg -r hekafs && ! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist" && ! grep -x /hekafs/ /etc/.gitignore'
+shell "removing the package stops the daemon" 'dpkg -r hekafs && ! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist"'
+shell "dpkg reinstalls the package with /etc under git" 'git init -q /etc && dpkg --force-unsafe-io -i /mnt/first.deb && grep -x /hekafs/ /etc/.gitignore'
+shell "a daemon runs outside the service" 'systemctl disable --now hekafsd && hekafsd --daemonize && cat /run/hekafs/hekafsd.pid >/tmp/pid'
+shell "an upgrade reloads that daemon" 'dpkg --force-unsafe-io -i /mnt/second.deb && [ "$(cat /run/hekafs/hekafsd.pid)" = "$(cat /tmp/pid)" ] && [ /proc/$(cat /tmp/pid)/exe -ef /usr/lib/hekafs/bin/node ] && ! systemctl is-active hekafsd'
+eventually "healthy after the upgrade" 'test -e /etc/hekafs/.hekafs/healthy && grep kept /etc/hekafs/file'
+shell "removing the package stops that daemon before it removes the ignore rule" 'dpkg -r hekafs && ! grep fuse.hekafs /proc/mounts && ! pgrep -f "lib/hekafs/[d]ist" && ! grep -x /hekafs/ /etc/.gitignore'
 shell "no unit has failed" 'systemctl --failed --no-legend && [ -z "$(systemctl --failed --no-legend | grep hekafs)" ]'
 inside systemctl poweroff >/dev/null 2>&1 || true
 tries=0
