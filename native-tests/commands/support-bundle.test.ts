@@ -118,11 +118,11 @@ nativeTest(
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/logs/hekafsd.log'), /gate open: healthy[^]*refused ‹path›/);
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/volfiles.txt'), /protocol\/client/);
 		t.regex(await h1.readFile('/srv/one.tar.gz.d/status.json'), /"mountpoint": "\/etc\/hekafs"/);
-		t.regex(await h1.readFile('/srv/one.tar.gz.d/CONTENTS.txt'), /^Left out:$/m);
+		t.regex(await h1.readFile('/srv/one.tar.gz.d/CONTENTS.txt'), /^Excluded:$/m);
 
 		const again = await h1.hfs(['support-bundle', '/srv/one.tar.gz'], {timeoutMs: 240_000});
 		t.is(again.exitCode, 6);
-		t.regex(again.stderr, /exists already/);
+		t.regex(again.stderr, /already exists/);
 
 		cluster.daemon(h1).signal('SIGKILL');
 		await cluster.daemon(h1).exited;

@@ -30,7 +30,7 @@ const until = (t: ExecutionContext, admin: Admin, condition: string): Promise<st
 
 /** The parts of OPERATING.md that change nothing, or take it back, on a healthy cluster. */
 const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
-	t.regex(await follow(t, h1, OPERATING, 'Operating'), /Nothing was found/);
+	t.regex(await follow(t, h1, OPERATING, 'Operating'), /All \d+ checks passed/);
 	await bash(t, h1, 'mkdir /srv/backup');
 	await follow(t, h1, OPERATING, 'Backups', {
 		'2026-11-27': '$(date +%F)',
@@ -48,7 +48,7 @@ const look = async (t: ExecutionContext, h1: Admin): Promise<void> => {
 		'3f2a ': `${version.slice(0, 8)} || true `,
 	});
 	t.regex(await follow(t, h1, OPERATING, 'Who changed what', {' -f ': ' '}), /tenants\/acme\/uid/);
-	t.regex(await follow(t, h1, OPERATING, 'Asking for help'), /Left out:/);
+	t.regex(await follow(t, h1, OPERATING, 'Asking for help'), /Excluded:/);
 	t.regex(await follow(t, h1, OPERATING, 'Health checks'), /hekafs_gate_open 1/);
 	await bash(t, h1, 'mkdir -p /etc/hekafs.d');
 	await compareBelow(t, h1, 'docs/PLUGINS.md', 'Two validators', {

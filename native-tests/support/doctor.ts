@@ -5,7 +5,7 @@ import {type Host} from './lab-host.ts';
 /** Longer than the doctor's own limit of 90 s. */
 const TIMEOUT_MS = 150_000;
 
-export const diagnoseOn = async (host: Host): Promise<Omit<Diagnosis, 'passed'>> => {
+export const diagnoseOn = async (host: Host): Promise<Omit<Diagnosis, 'applicable' | 'passed'>> => {
 	const {stdout, stderr} = await host.hfs(['doctor', '--json'], {timeoutMs: TIMEOUT_MS});
 	if (stdout === '') throw new Error(`no diagnosis on ${host.name}: ${stderr}`);
 	return JSON.parse(stdout) as Diagnosis;

@@ -1,4 +1,4 @@
-/** `hfs_config doctor`: makes all checks, and prints a remedy for each finding. */
+/** `hfs_config doctor`: runs all checks and prints one line per check, with a remedy below each finding. */
 import {diagnose, type Diagnosis} from '../doctor/diagnose.ts';
 import {type CheckName, CHECKS, type Finding} from '../doctor/finding.ts';
 import {type Observations, type SelfSeen} from '../doctor/observations.ts';
@@ -8,47 +8,88 @@ import {wrap} from '../util/text-table.ts';
 import {type AddCommand, type CommandContext} from './context.ts';
 import {type Paint, painter} from './terminal.ts';
 
-const findingText = ({code, severity, text, why, remedy}: Finding, paint: Paint, width: number): string[] => {
-	const where = remedy.on === null ? '' : `On ${remedy.on}: `;
-	// A comment with the node's name, which is copied with the command and ignored by a shell.
-	const shell = remedy.on === null ? [] : [`# on ${remedy.on}, as root:`];
+const CHECK_MARKS = {
+	passed: {mark: '\u2713', colour: 'green'},
+	problem: {mark: '\u2717', colour: 'red'},
+	warning: {mark: '\u26A0', colour: 'yellow'},
+	incomplete: {mark: '?', colour: 'yellow'},
+} as const;
+type CheckOutcome = keyof typeof CHECK_MARKS;
+
+const FINDING_INDENT = ' '.repeat(4);
+const DETAIL_INDENT = ' '.repeat(6);
+const COMMAND_INDENT = ' '.repeat(8);
+
+/** Returns the worst outcome of a check. */
+const getOutcome = (check: CheckName, {findings, passed}: Diagnosis): CheckOutcome => {
+	const severities = findings.filter(finding => finding.check === check).map(({severity}) => severity);
+	if (severities.includes('problem')) return 'problem';
+	if (severities.includes('warning')) return 'warning';
+	return passed.includes(check) ? 'passed' : 'incomplete';
+};
+
+const formatFinding = (
+	{code, severity, text, why, remedy}: Finding,
+	paint: Paint,
+	width: number,
+): string[] => {
+	// The node is also named in a shell comment, so that its name is copied together with the command.
+	const comment = remedy.on === null ? [] : [`# on ${remedy.on}, as root:`];
+	const command = remedy.command === null ? [] : [...comment, ...remedy.command.split('\n')];
 	return [
-		paint(severity === 'problem' ? 'red' : 'yellow', `${severity}: ${code}`),
-		...wrap(text, width, '  '),
-		...wrap(`Why it matters: ${why}.`, width, '  '),
-		...wrap(`${where}${remedy.text}`, width, '     ', '  -> '),
-		// Without an indent, since it is pasted.
-		...(remedy.command === null
-			? []
-			: ['', ...[...shell, ...remedy.command.split('\n')].map(line => paint('bold', line))]),
-		'',
+		...wrap(`${code}: ${text}`, width, DETAIL_INDENT, FINDING_INDENT).map(line =>
+			paint(CHECK_MARKS[severity].colour, line),
+		),
+		...wrap(`Impact: ${why}.`, width, DETAIL_INDENT),
+		...wrap(`Remedy${remedy.on === null ? '' : ` on ${remedy.on}`}: ${remedy.text}`, width, DETAIL_INDENT),
+		...command.map(line => COMMAND_INDENT + paint('bold', line)),
 	];
 };
 
-const counted = (count: number, what: string): string => `${count} ${what}${count === 1 ? '' : 's'}`;
-
-const summary = ({findings, unchecked}: Diagnosis): string => {
-	const problems = findings.filter(({severity}) => severity === 'problem').length;
-	const gaps = unchecked.length === 0 ? '' : `; ${counted(unchecked.length, 'thing')} could not be checked`;
-	return findings.length === 0
-		? `Nothing was found${gaps}.`
-		: `${counted(problems, 'problem')}, ${counted(findings.length - problems, 'warning')}${gaps}.`;
+const formatCheck = (check: CheckName, diagnosis: Diagnosis, paint: Paint, width: number): string[] => {
+	const outcome = getOutcome(check, diagnosis);
+	const {mark, colour} = CHECK_MARKS[outcome];
+	const details = [
+		...diagnosis.findings
+			.filter(finding => finding.check === check)
+			.flatMap(finding => formatFinding(finding, paint, width)),
+		...diagnosis.unchecked
+			.filter(gap => gap.check === check)
+			.flatMap(({text}) => wrap(`Not checked: ${text}`, width, DETAIL_INDENT, FINDING_INDENT)),
+	];
+	// The check was skipped, or its findings are only consequences of another finding.
+	if (outcome === 'incomplete' && details.length === 0)
+		details.push(`${FINDING_INDENT}No result: depends on another check that did not pass.`);
+	return [`${paint(colour, mark)} ${CHECKS[check]}`, ...details];
 };
 
-/** @param width columns to wrap sentences at; commands are never wrapped */
-export const diagnosisText = (diagnosis: Diagnosis, paint: Paint, width: number): string => {
-	const {findings, unchecked, passed} = diagnosis;
-	return [
-		...findings.flatMap(one => findingText(one, paint, width)),
-		...unchecked.flatMap(({check, text}) => wrap(`not checked, ${CHECKS[check]}: ${text}`, width, '  ', '')),
-		...(unchecked.length > 0 ? [''] : []),
-		...(passed.length > 0
-			? wrap(`Without a finding: ${passed.map(check => CHECKS[check]).join('; ')}.`, width, '  ', '')
-			: []),
-		summary(diagnosis),
+const formatSummary = (diagnosis: Diagnosis): string => {
+	const {applicable, findings, passed} = diagnosis;
+	if (passed.length === applicable.length) return `All ${applicable.length} checks passed.`;
+	const problems = findings.filter(({severity}) => severity === 'problem').length;
+	const incomplete = applicable.filter(check => getOutcome(check, diagnosis) === 'incomplete').length;
+	const counts = [
+		[problems, 'problem'],
+		[findings.length - problems, 'warning'],
+		[incomplete, 'incomplete check'],
+	] as const;
+	const details = counts
+		.filter(([count]) => count > 0)
+		.map(([count, noun]) => `${count} ${noun}${count === 1 ? '' : 's'}`);
+	return `${passed.length} of ${applicable.length} checks passed; ${details.join(', ')}.`;
+};
+
+/**
+ * Formats a diagnosis as one line per check, followed by a summary.
+ * @param width Column at which prose is wrapped. Commands are never wrapped.
+ */
+export const diagnosisText = (diagnosis: Diagnosis, paint: Paint, width: number): string =>
+	[
+		...diagnosis.applicable.flatMap(check => formatCheck(check, diagnosis, paint, width)),
+		'',
+		formatSummary(diagnosis),
 		'',
 	].join('\n');
-};
 
 interface DiagnosisJson {
 	readonly format: 1;
@@ -63,7 +104,10 @@ interface DiagnosisJson {
 	readonly unchecked: Diagnosis['unchecked'];
 }
 
-/** The stable shape of `--json` (docs/INTERFACE.md). @param time when the looks ended */
+/**
+ * Builds the stable `--json` output (docs/INTERFACE.md).
+ * @param time When the checks finished.
+ */
 const diagnosisJson = (diagnosis: Diagnosis, {uuid, hostname}: SelfSeen, time: Date): DiagnosisJson => {
 	const {result, findings, unchecked, passed} = diagnosis;
 	const made = (Object.keys(CHECKS) as CheckName[]).filter(
@@ -87,7 +131,7 @@ const diagnosisJson = (diagnosis: Diagnosis, {uuid, hostname}: SelfSeen, time: D
 	};
 };
 
-/** Checks that could not be made are no sign of health. */
+/** A check that could not run does not count as healthy. */
 const exitOf = (result: Diagnosis['result']): ExitCode => {
 	switch (result) {
 		case 'healthy':
@@ -102,15 +146,18 @@ const exitOf = (result: Diagnosis['result']): ExitCode => {
 	}
 };
 
-/** Looks and judges. Takes up to a minute and a half when much hangs. */
+/**
+ * Collects observations and diagnoses them. Takes up to 90 s if many probes hang.
+ * @throws HekafsError HEKAFS_NOT_ROOT
+ */
 export const examine = async (
 	context: CommandContext,
 ): Promise<{readonly seen: Observations; readonly diagnosis: Diagnosis; readonly json: DiagnosisJson}> => {
 	if (process.getuid?.() !== 0)
-		throw new HekafsError('HEKAFS_NOT_ROOT', 'only root can look at everything that the doctor looks at', {
-			remedy: 'Run it as root.',
+		throw new HekafsError('HEKAFS_NOT_ROOT', 'the diagnostic checks require root', {
+			remedy: 'Run the command as root.',
 		});
-	// Loaded only here: other commands must start quickly, and the looks need many modules.
+	// Imported lazily: the probes need many modules, and other commands must start quickly.
 	const {collect} = await import('../doctor/observe.ts');
 	const {directory, isDefault} = context.run();
 	const seen = await collect({
@@ -123,15 +170,14 @@ export const examine = async (
 	return {seen, diagnosis, json: diagnosisJson(diagnosis, seen.self, new Date())};
 };
 
+/** Registers the `doctor` command. */
 export const addDoctor: AddCommand = (program, context) => {
 	program
 		.command('doctor')
-		.description(
-			'look for everything that is wrong on this node and between the nodes, and show the command that mends it; exit code 0 nothing found, 3 warnings or not everything could be checked, 4 problems',
-		)
+		.description('diagnose this node and the cluster, and suggest fixes')
 		.addHelpText(
 			'after',
-			'\nExamples: on a bad day, also when hekafsd or glusterd does not run; only the commands\n  hfs_config doctor\n  hfs_config doctor --json | jq -r ".findings[] | .code, .remedy.on, .remedy.command"',
+			'\nChanges nothing, and works even if hekafsd or glusterd is not running.\nExit code: 0 all checks passed, 3 warnings or incomplete checks, 4 problems.\n\nExamples: run all checks; list only the suggested commands\n  hfs_config doctor\n  hfs_config doctor --json | jq -r ".findings[] | .code, .remedy.on, .remedy.command"',
 		)
 		.action(
 			context.ends(async () => {

@@ -1,4 +1,4 @@
-/** `hfs_config support-bundle`: writes a file that helps others to find a fault, without secrets. */
+/** `hfs_config support-bundle`: writes an archive of diagnostic data with secrets removed. */
 import {existsSync} from 'node:fs';
 import {writeFile} from 'node:fs/promises';
 import {hostname} from 'node:os';
@@ -12,27 +12,20 @@ import {tar} from '../backup/tar.ts';
 import {type AddCommand} from './context.ts';
 import {examine} from './doctor.ts';
 
-/** `20260102T030405Z`. */
+/** Formats a time as `20260102T030405Z`. */
 const stamp = (time: Date): string => time.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 
 const contents = ({entries, leftOut}: Bundle): string =>
 	[
-		'Inside:',
+		'Included:',
 		...entries.map(({name, text}) => `  ${name} (${Buffer.byteLength(text)} bytes)`),
-		'Left out:',
+		'Excluded:',
 		...leftOut.map(({what, why}) => `  ${what}: ${why}`),
 		'',
 	].join('\n');
 
-/** Loaded only when needed: other commands must start quickly. */
-const gathering = async () => ({
-	...(await import('../doctor/support-bundle.ts')),
-	...(await import('../doctor/observe.ts')),
-	...(await import('../doctor/observe-daemon.ts')),
-});
-
 const refuse = (file: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `${file} exists already`, {remedy: 'Give another name.'});
+	new HekafsError('HEKAFS_REFUSED', `${file} already exists`, {remedy: 'Choose another file name.'});
 
 const write = async (file: string, bytes: Buffer): Promise<void> => {
 	try {
@@ -40,38 +33,39 @@ const write = async (file: string, bytes: Buffer): Promise<void> => {
 	} catch (error) {
 		const code = (error as NodeJS.ErrnoException).code;
 		if (code === 'EEXIST') throw refuse(file);
-		throw new HekafsError(code === 'ENOSPC' ? 'HEKAFS_NO_SPACE' : 'HEKAFS_USAGE', `can't write ${file}`, {
+		throw new HekafsError(code === 'ENOSPC' ? 'HEKAFS_NO_SPACE' : 'HEKAFS_USAGE', `cannot write ${file}`, {
 			cause: error,
-			remedy: 'Name a file in a directory that exists and has space.',
+			remedy: 'Choose a file in an existing directory with enough free space.',
 		});
 	}
 };
 
+/** Registers the `support-bundle` command. */
 export const addSupportBundle: AddCommand = (program, context) => {
 	program
 		.command('support-bundle')
-		.description(
-			'write a file (mode 0600) with status, findings, settings, logs, versions, for somebody who helps: without secrets, files and names of the tree',
-		)
+		.description('collect diagnostic data for a bug report')
 		.argument(
 			'[file]',
-			'where to; refused if it exists (default: hekafs-support-NODE-TIME.tar.gz here)',
+			'output file, which must not exist (default: ./hekafs-support-NODE-TIME.tar.gz)',
 			parsePath,
 		)
 		.addHelpText(
 			'after',
-			'\nExample: then look into it before you send it\n  hfs_config support-bundle /root/hekafs-support.tar.gz\n  tar -tzf /root/hekafs-support.tar.gz',
+			'\nThe bundle (mode 0600) contains status, findings, settings, logs and versions.\nSecrets and the names and contents of stored files are excluded.\nReview it before you send it.\n\nExample: create a bundle and list its contents\n  hfs_config support-bundle /root/hekafs-support.tar.gz\n  tar -tzf /root/hekafs-support.tar.gz',
 		)
 		.action(
 			context.ends(async (given: string | undefined) => {
 				const time = new Date();
 				const directory = `hekafs-support-${hostname()}-${stamp(time)}`;
 				const file = given ?? resolve(`${directory}.tar.gz`);
-				// Checked again when the file is written; this only spares the waiting.
+				// Fail before the slow checks. The exclusive create below closes the race.
 				if (existsSync(file)) throw refuse(file);
 				const {json, seen} = await examine(context);
 				const report = seen.report.kind === 'seen' ? seen.report.value : null;
-				const {gather, seeSettings} = await gathering();
+				// Imported lazily, because other commands must start quickly.
+				const {gather} = await import('../doctor/support-bundle.ts');
+				const {seeSettings} = await import('../doctor/observe-daemon.ts');
 				const {config} = await seeSettings(context.run().directory);
 				const bundle = await gather(
 					{
@@ -99,7 +93,7 @@ export const addSupportBundle: AddCommand = (program, context) => {
 								inside: inside.map(({name, text}) => ({name, bytes: Buffer.byteLength(text)})),
 								leftOut,
 							})
-						: `${listed}Written: ${file} (${bytes.length} bytes). Look into it before you send it.\n`,
+						: `${listed}Wrote ${file} (${bytes.length} bytes). Review it before you send it.\n`,
 				);
 				return EXIT.ok;
 			}),

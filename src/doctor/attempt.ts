@@ -1,16 +1,20 @@
-/** Makes one look of the doctor: it ends in time, and reports what could not be seen. */
+/** Helpers that run the doctor's probes with a timeout and turn failures into values. */
 import {type Seen} from './observations.ts';
 import {describeError} from '../errors.ts';
 import {run, type CommandResult} from '../subprocess/command.ts';
 
-/** Longest text of a problem. */
+/** Maximum length of an error summary, in characters. */
 const MAX_PROBLEM = 300;
 
-/** The message of an error, on one line. */
+/** Returns the first line of an error's message, truncated. */
 export const problemOf = (error: unknown): string =>
 	describeError(error).split('\n', 1)[0]!.slice(0, MAX_PROBLEM);
 
-/** @param what named in the problem when it can't be seen, such as `the disks` */
+/**
+ * Runs a probe with a timeout. Never rejects: a failure or timeout becomes an `unseen` result. The probe is not
+ * cancelled.
+ * @param label Prefix of the failure text, such as `disks`.
+ */
 export const attempt = async <T>(
 	what: string,
 	timeoutMs: number,
@@ -19,7 +23,7 @@ export const attempt = async <T>(
 	let timer: NodeJS.Timeout | undefined;
 	const late = new Promise<Seen<T>>(resolve => {
 		timer = setTimeout(
-			() => resolve({kind: 'unseen', problem: `${what}: no answer within ${timeoutMs / 1000} s`}),
+			() => resolve({kind: 'unseen', problem: `${what}: timed out after ${timeoutMs / 1000} s`}),
 			timeoutMs,
 		);
 	});
@@ -37,10 +41,13 @@ export const attempt = async <T>(
 	}
 };
 
-/** For programs that answer from memory or from a local file, which takes milliseconds except on a very busy machine. */
+/** Local commands normally take milliseconds; the margin is for heavily loaded machines. */
 const QUICK_MS = 8000;
 
-/** Runs a program that may be missing. Files are read through programs, too, so that a disk that hangs does not hold the doctor up. */
+/**
+ * Runs a command and captures its output.
+ * @throws HekafsError HEKAFS_PROGRAM_MISSING or HEKAFS_TIMEOUT. A non-zero exit code is not an error.
+ */
 export const ask = async (
 	program: string,
 	args: readonly string[],
@@ -48,12 +55,13 @@ export const ask = async (
 ): Promise<CommandResult> => run(program, args, {timeoutMs});
 
 /**
- * @returns undefined when the file does not exist
- * @throws HekafsError when it can't be read, or not in time
+ * Reads the start of a text file in a subprocess, so that a hung disk cannot block the doctor.
+ * @returns Undefined if the file does not exist.
+ * @throws Error if the read fails or times out.
  */
 export const readSmall = async (file: string, maxBytes: number): Promise<Buffer | undefined> => {
 	const {exitCode, stdout, stderr} = await ask('head', ['-c', String(maxBytes), '--', file]);
 	if (exitCode === 0) return Buffer.from(stdout);
 	if (/No such file or directory/.test(stderr)) return undefined;
-	throw new Error(stderr.trim() || `${file} can't be read`);
+	throw new Error(stderr.trim() || `cannot read ${file}`);
 };

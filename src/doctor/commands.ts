@@ -1,55 +1,66 @@
-/** The commands of the remedies. Each can be pasted into a root shell. */
+/** Builds the shell commands of remedies. Each command can be pasted into a root shell. */
 import {type Firewall} from '../membership/reach.ts';
 import {quote} from './finding.ts';
 import {type SelfSeen} from './observations.ts';
 
-/** `hfs_config` with the options that it needs to reach this node's hekafsd. */
+/** Builds an `hfs_config` command line, with `--run` if this node's hekafsd needs it. */
 export const hfs = ({run, runIsDefault}: SelfSeen, command: string): string =>
 	runIsDefault ? `hfs_config ${command}` : `hfs_config --run ${quote(run)} ${command}`;
 
 /**
- * Issues a token, and prints the `hfs_config join` command for the other node.
- * @param self Omitted for a command that runs on another node.
+ * Builds a command that issues a token and prints the `hfs_config join` command for the other node.
+ * @param self Omit for a command that runs on another node.
  */
 export const printJoin = (self?: SelfSeen): string =>
 	`token=$(${self === undefined ? 'hfs_config token' : hfs(self, 'token')}) && echo "hfs_config join $token"`;
 
-/** The command that starts hekafsd on this node; null for an instance with directories of its own: it needs all the flags that it had. */
+/**
+ * Builds the command that starts hekafsd on this node.
+ * @returns Null for an instance with a custom run directory, whose other flags are unknown.
+ */
 export const startHere = ({units, runIsDefault}: SelfSeen): string | null => {
 	if (!runIsDefault) return null;
 	return units.includes('hekafsd') ? 'systemctl restart hekafsd' : 'hekafsd --daemonize';
 };
 
+/** Builds the command that starts glusterd on this node. */
 export const startGlusterd = ({units}: SelfSeen): string =>
 	units.includes('glusterd') ? 'systemctl restart glusterd' : 'glusterd';
 
 /**
- * The command that installs a version of GlusterFS from a package source; the version may be a variable of the shell. apt refuses it where a
- * newer one is installed: the libraries would stay, and nothing of GlusterFS could start.
+ * Builds the command that installs a GlusterFS version. apt refuses a downgrade, which would leave the newer libraries
+ * in place and break every GlusterFS binary.
+ * @param version A version such as `11.1`, or a shell variable.
  */
 export const installGlusterfs = (version: string): string =>
 	`apt-get install -y ${['server', 'client', 'common'].map(part => `"glusterfs-${part}=${version}-*"`).join(' ')}`;
 
-/** The command for another node, where it is not known how the program was installed. */
+/** Starts a daemon on another node, which may or may not have a systemd unit for it. */
 const startThere = (unit: string, otherwise: string): string =>
 	`if systemctl cat ${unit} >/dev/null 2>&1; then systemctl start ${unit}; else ${otherwise}; fi`;
 export const START_HEKAFSD_THERE = startThere('hekafsd', 'hekafsd --daemonize');
 export const START_GLUSTERD_THERE = startThere('glusterd', 'glusterd');
 
 /**
- * Makes a node forget its filesystem; it then asks its peers for one. Works with and without a unit for hekafsd: the new process starts
- * when the old one has ended.
+ * Discards a node's state file, so that the node asks its peers for a filesystem. Works with and without a systemd
+ * unit.
  */
 export const FORGET_FILESYSTEM = [
 	'pid=$(cat /run/hekafs/hekafsd.pid); systemctl stop hekafsd 2>/dev/null; kill "$pid" 2>/dev/null; tail --pid="$pid" -f /dev/null',
 	`mv /var/lib/hekafs/state.json /var/lib/hekafs/state.json.old && ${START_HEKAFSD_THERE}`,
 ].join('\n');
 
-/** The root of the filesystem that contains a path: other files on it may take the space. */
+/** Builds a shell expression for the mount point of the filesystem that contains a path. */
 export const wholeDisk = (path: string): string => `"$(df --output=target -- ${quote(path)} | tail -n 1)"`;
+/**
+ * Builds a command that lists the largest files on the whole filesystem, since unrelated files may be using the space.
+ */
 export const showSpace = (path: string): string => `du -xah ${wholeDisk(path)} | sort -rh | head -n 20`;
 
-/** The command that opens a port in a firewall; undefined when none is known. */
+/**
+ * Builds the command that opens a TCP port in a firewall.
+ * @returns Undefined if no command is known for this firewall.
+ */
 export const openPort = ({kind, chains}: Firewall, port: number): string | undefined => {
 	switch (kind) {
 		case 'firewalld':
@@ -68,8 +79,8 @@ export const openPort = ({kind, chains}: Firewall, port: number): string | undef
 };
 
 /**
- * Runs a command in the filesystem below the overlay, through a mount of its own that bypasses every check.
- * @param action a command; `$d` is the root of the filesystem
+ * Wraps a command so that it runs on a temporary GlusterFS mount, bypassing the overlay and all its checks.
+ * @param action A shell command in which `$d` is the root of the volume.
  */
 export const byHand = (self: SelfSeen, action: string): string =>
 	[

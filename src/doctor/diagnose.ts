@@ -1,4 +1,4 @@
-/** Turns observations into findings: the doctor's result. Pure and total. */
+/** Turns observations into a diagnosis. Pure; never throws. */
 import {examineAgreement} from './examine-agreement.ts';
 import {examineMachine, joined} from './examine-machine.ts';
 import {examineMembers} from './examine-members.ts';
@@ -14,7 +14,7 @@ import {
 } from './finding.ts';
 import {type Observations} from './observations.ts';
 
-/** A node that can't be reached, for whatever reason; its brick counts as down for the same reason. */
+/** Findings that make a node unreachable, and therefore also explain why its brick is down. */
 const NODE_LOST: readonly FindingCode[] = [
 	'address-wrong',
 	'hekafsd-unresponsive',
@@ -30,12 +30,13 @@ const NODE_LOST: readonly FindingCode[] = [
 	'brick-down',
 ];
 
-/** Which findings explain another one, whatever it is about. */
+/** For each finding, the root causes that suppress it, regardless of their subject. */
 const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	'node-isolated': ['route-blocked'],
-	// A network fault of this node is no reason to give another one up.
+	// A local network fault must not lead to advice to retire another node.
 	'node-unresponsive': ['node-isolated'],
-	// The others report this of this node; servers that are down elsewhere show at their ports.
+	// In these cases the other nodes report this node as down. Servers that are really down are found by the port
+	// checks.
 	'server-down': ['node-isolated', 'hekafsd-down', 'not-a-member'],
 	'no-quorum': [...NODE_LOST, 'not-a-member'],
 	'epoch-differs': ['not-a-member'],
@@ -68,15 +69,15 @@ const EXPLAINED: Partial<Record<FindingCode, readonly FindingCode[]>> = {
 	],
 };
 
-/** UUID at the beginning of a subject: `UUID` or `UUID:port`. */
+/** Extracts the UUID from a subject of the form `UUID` or `UUID:port`. */
 const nodeOf = (subject: string): string => subject.split(':', 1)[0]!;
 
 /**
- * Leaves out findings that are only the consequence of another one, since an admin mends causes. Brick, heals and names of an unreachable
- * node are no findings of their own.
+ * Drops findings that are only consequences of another finding, such as the brick and pending heals of an unreachable
+ * node.
  */
 const causesOf = (findings: readonly Finding[]): readonly Finding[] => {
-	// A peer that has merely not joined is the cause of nothing.
+	// A client that has not joined yet causes no other finding.
 	const causes = findings.filter(({code, severity}) => code !== 'peer-untrusted' || severity === 'problem');
 	const codes = new Set(causes.map(({code}) => code));
 	const lost = new Set(
@@ -90,23 +91,25 @@ const causesOf = (findings: readonly Finding[]): readonly Finding[] => {
 	});
 };
 
-/** Each gap once: several nodes may leave the same one. */
+/** Several nodes may produce the same entry. */
 const gapsOf = (unchecked: readonly Unchecked[]): readonly Unchecked[] =>
 	unchecked.filter(
 		(one, i) => unchecked.findIndex(({check, text}) => check === one.check && text === one.text) === i,
 	);
 
 export interface Diagnosis {
-	/** In the order in which to mend them: causes before their consequences. */
+	/** In repair order: causes come before their consequences. */
 	readonly findings: readonly Finding[];
 	readonly unchecked: readonly Unchecked[];
-	/** Complete checks without a finding. */
+	/** The checks that apply to this node's backend, in display order. */
+	readonly applicable: readonly CheckName[];
+	/** The checks that ran completely and found nothing. */
 	readonly passed: readonly CheckName[];
-	/** `incomplete`: no finding, but some checks could not be made. */
+	/** `incomplete`: no findings, but some checks could not run. */
 	readonly result: 'healthy' | 'incomplete' | 'warnings' | 'problems';
 }
 
-/** The same finding from several members is shown once, with one command to paste. */
+/** Merges a finding that several members report into one, so that there is one command to paste. */
 const merged = (findings: readonly Finding[]): readonly Finding[] =>
 	findings.flatMap((one, i) => {
 		const alike = findings.filter(({code, subject}) => code === one.code && subject === one.subject);
@@ -115,13 +118,14 @@ const merged = (findings: readonly Finding[]): readonly Finding[] =>
 		return [
 			more === 0
 				? one
-				: {...one, text: `${one.text}; so ${more === 1 ? 'says one node' : `say ${more} nodes`} more`},
+				: {...one, text: `${one.text} (also reported by ${more} other ${more === 1 ? 'node' : 'nodes'})`},
 		];
 	});
 
-/** The checks for a local directory. */
+/** The checks that apply to `--backend local`. */
 const LOCAL: ReadonlySet<CheckName> = new Set(['settings', 'keys', 'fuse', 'disk', 'hekafsd', 'agreement']);
 
+/** Evaluates all checks, and reduces their findings to root causes. */
 export const diagnose = (seen: Observations): Diagnosis => {
 	const all = joined([
 		examineMachine(seen),
@@ -134,10 +138,10 @@ export const diagnose = (seen: Observations): Diagnosis => {
 		(a, b) => FINDING_CODES.indexOf(a.code) - FINDING_CODES.indexOf(b.code),
 	);
 	const unchecked = gapsOf(all.unchecked);
-	const made = (Object.keys(CHECKS) as CheckName[]).filter(
+	const applicable = (Object.keys(CHECKS) as CheckName[]).filter(
 		check => seen.self.backend === 'gluster' || LOCAL.has(check),
 	);
-	const passed = made.filter(
+	const passed = applicable.filter(
 		check =>
 			!all.skipped?.includes(check) && ![...all.findings, ...unchecked].some(one => one.check === check),
 	);
@@ -149,5 +153,5 @@ export const diagnose = (seen: Observations): Diagnosis => {
 			: findings.some(({severity}) => severity === 'problem')
 				? 'problems'
 				: 'warnings';
-	return {findings, unchecked, passed, result};
+	return {findings, unchecked, applicable, passed, result};
 };

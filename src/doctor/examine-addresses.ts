@@ -4,7 +4,7 @@ import {finding, type Finding, quote} from './finding.ts';
 import {type AddressSeen, type MemberSeen, type Observations} from './observations.ts';
 
 export interface WrongAddress extends Omit<AddressSeen, 'holders'> {
-	/** The member on which the name resolves wrongly; null: this node. */
+	/** The member on which the name resolves incorrectly; null for this node. */
 	readonly on: string | null;
 	/** The node that answers at `ip`; undefined if no known node does. */
 	readonly holder: NodeUuid | undefined;
@@ -12,7 +12,7 @@ export interface WrongAddress extends Omit<AddressSeen, 'holders'> {
 	readonly right: string | undefined;
 }
 
-/** A peer that has not joined has no listed certificate, so its own statement has to identify it. */
+/** A peer that has not joined has no certificate in the keyring, so it is identified by the UUID that it claims. */
 const withClaimedHolders = (
 	{addresses, self}: Observations,
 	members: readonly MemberSeen[],
@@ -24,6 +24,9 @@ const withClaimedHolders = (
 		return members.some(({uuid}) => uuid === claimed) ? {...address, holders: [claimed!]} : address;
 	});
 
+/**
+ * Compares what each node name resolves to, here and on other members, with the certificate presented at that address.
+ */
 export const findWrongAddresses = (
 	seen: Observations,
 	members: readonly MemberSeen[],
@@ -40,7 +43,7 @@ export const findWrongAddresses = (
 		[answersAt(node), ...resolvedElsewhere.map(one => (one.uuid === node ? one.address : undefined))].find(
 			ip => ip !== undefined && ip !== wrong,
 		);
-	/** True for the other half of a swap, whose name leads to a machine that is off. */
+	/** Detects the other half of two swapped names, where one name resolves to a machine that is powered off. */
 	const answersOnlyUnderOtherName = (node: NodeUuid): boolean =>
 		node !== seen.self.uuid &&
 		answersAt(node) !== undefined &&
@@ -60,6 +63,7 @@ export const findWrongAddresses = (
 	return [...local, ...remote];
 };
 
+/** Builds the `address-wrong` finding. */
 export const wrongAddressFinding = (
 	{on, node, name, ip, holder, right}: WrongAddress,
 	{self}: Observations,
@@ -82,7 +86,7 @@ export const wrongAddressFinding = (
 			: {
 					on,
 					command: `getent ahosts ${quote(name)}; grep -nwF -- ${quote(name)} /etc/hosts`,
-					text: `Shows the entry; correct it in /etc/hosts or in DNS.${hint}`,
+					text: `Correct the entry in /etc/hosts or in DNS. The command shows the current entry.${hint}`,
 				},
 	);
 };

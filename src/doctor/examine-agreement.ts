@@ -1,4 +1,7 @@
-/** Judges what the nodes report: server sets, markers, bricks, heals. Equal reports of several nodes are one finding. Pure. */
+/**
+ * Checks the nodes' status reports: server sets, markers, bricks and heals. Identical reports become one finding.
+ * Pure.
+ */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Marker} from '../membership/marker.ts';
 import {type Reason} from '../membership/reason.ts';
@@ -18,12 +21,12 @@ import {
 } from './finding.ts';
 import {type Observations, type SelfSeen} from './observations.ts';
 
-/** A report, and the node that it comes from; null: this one. */
+/** A status report and the node that sent it; null for this node. */
 type Reported = readonly [on: string | null, report: StatusReport];
 
 /**
- * Of two filesystems in a cluster, the nodes of the smaller one have to change over.
- * @param otherwise what to do when it is not clear which one is smaller
+ * Builds the remedy for two filesystems in one cluster: the smaller group of nodes switches to the other filesystem.
+ * @param fallback Advice for the case that neither group is clearly smaller.
  */
 const changingOver = (reported: readonly Reported[], otherwise: string): Remedy => {
 	const ids = reported.flatMap(([, {filesystemId}]) => (filesystemId === null ? [] : [filesystemId]));
@@ -34,11 +37,12 @@ const changingOver = (reported: readonly Reported[], otherwise: string): Remedy 
 	if (few === undefined || many === undefined || nodes.length > 2 || few.length === many.length)
 		return {on: null, command: null, text: otherwise};
 	const [first = null, ...others] = few;
-	const also = others.length === 0 ? '' : `; the same on ${others.map(on => on ?? 'this node').join(', ')}`;
+	const also =
+		others.length === 0 ? '' : ` Do the same on ${others.map(on => on ?? 'this node').join(', ')}.`;
 	return {
 		on: first,
 		command: FORGET_FILESYSTEM,
-		text: `Lets it follow the filesystem that ${many.length} nodes have${also}. Save what you need of its own before; its brick is kept.`,
+		text: `Back up any files that you need from the node, then switch it to the filesystem that ${many.length} nodes use. Its brick is preserved.${also}`,
 	};
 };
 
@@ -57,7 +61,7 @@ const PORT_IN_USE = /\bport (\d+) is in use by /i;
 
 const uuidIn = (text: string): string => SERVER.exec(text)?.[2] ?? '';
 
-/** Reasons about the node that reports them. All others are about the filesystem, whichever node reports them. */
+/** Reasons that concern the reporting node. All other reasons concern the filesystem as a whole. */
 const OF_THE_NODE: ReadonlySet<ListedReason> = new Set([
 	'no-members',
 	'mount-failed',
@@ -68,11 +72,11 @@ const OF_THE_NODE: ReadonlySet<ListedReason> = new Set([
 	'filesystem-differs',
 ]);
 
-/** A reason that several nodes may report. The node is named unless it is this one. */
+/** A reason from a status report, with its origin. */
 interface ReportedReason {
 	readonly reason: Reason & {readonly code: ListedReason};
 	readonly report: StatusReport;
-	/** Null: this node. */
+	/** The reporting node; null for this node. */
 	readonly on: string | null;
 }
 
@@ -94,28 +98,28 @@ const writeMarker = (self: SelfSeen, {filesystemId, epoch, servers}: ServerSet, 
 };
 
 /**
- * The remedy for a brick that is down, by cause.
- * @param at where commands find hekafsd
+ * Chooses the remedy for a brick that is down, by the cause in the reason's text.
+ * @param target The node on which the command runs.
  */
 const brickRemedy = (text: string, at: SelfSeen): Omit<Remedy, 'on'> => {
 	const [, directory] = BRICK_FULL.exec(text) ?? [];
 	if (directory !== undefined)
 		return {
 			command: showSpace(directory),
-			text: 'Shows what takes the space there: make room, and hekafsd starts the brick again.',
+			text: 'Free some disk space; hekafsd then restarts the brick. The command lists the largest files.',
 		};
 	if (BRICK_LOST.test(text))
 		return {
 			command: hfs(at, 'serve --rebuild'),
-			text: 'Fills a new brick from the other servers. If only its disk is not mounted, mount that instead.',
+			text: "If the brick's disk is not mounted, mount it. Otherwise rebuild the brick from the other servers.",
 		};
 	return {
 		command: hfs(at, 'heal'),
-		text: `Starts the brick if it can, and says why not. If its disk or its files are lost: \`${hfs(at, 'serve --rebuild')}\` fills a new one from the other servers.`,
+		text: `Try to start the brick; the command reports any error. If its disk or files are lost, rebuild it with \`${hfs(at, 'serve --rebuild')}\`.`,
 	};
 };
 
-/** @param self for commands on this node; on others hekafsd is assumed to be where commands find it */
+/** @param self Used for commands on this node. Other nodes are assumed to use the default run directory. */
 const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Reported[]): Remedy => {
 	const {reason, report, on} = told;
 	const at = on === null ? self : {...self, runIsDefault: true};
@@ -130,43 +134,43 @@ const remedyOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repor
 				: {
 						on: null,
 						command: writeMarker(self, report.set, subject),
-						text: `${reason.code === 'marker-foreign' ? 'Removes the marker' : 'Writes the marker as it has to be'}, in the filesystem below the overlay.`,
+						text: `${reason.code === 'marker-foreign' ? 'Remove' : 'Rewrite'} the marker directly on the GlusterFS volume.`,
 					};
 		case 'no-members':
 			return remedy(
 				hfs(at, 'serve'),
-				`Only on the first node of a new cluster: founds a filesystem of its own. To join a cluster instead, run \`gluster peer probe ${quote(report.node.hostname)}\` on one of its nodes, before anything else.`,
+				`To join an existing cluster, run \`gluster peer probe ${quote(report.node.hostname)}\` on one of its nodes. Only on the first node of a new cluster, create the filesystem.`,
 			);
 		case 'no-filesystem':
-			return remedy(hfs(at, 'serve'), 'Founds the filesystem, this node as its first server.');
+			return remedy(hfs(at, 'serve'), 'Create the filesystem, with this node as its first config server.');
 		case 'brick-down':
 			return {on, ...brickRemedy(reason.text, at)};
 		case 'heals-pending':
-			return remedy(hfs(at, 'heal'), 'Makes sure that it is under way; then wait.');
+			return remedy(hfs(at, 'heal'), 'Make sure that self-heal is running, then wait.');
 		case 'mount-failed':
 		case 'mount-unresponsive':
 		case 'epoch-differs':
-			return remedy(hfs(at, 'remount'), 'Mounts what is recorded anew, beside the mount in use.');
+			return remedy(hfs(at, 'remount'), 'Remount the recorded server set.');
 		case 'markers-unreadable':
-			return remedy(hfs(at, 'verify'), `Looks again. ${reason.remedy}`);
+			return remedy(hfs(at, 'verify'), `Verify the markers again. ${reason.remedy}`);
 		case 'server-down':
 		case 'no-quorum':
 			return {
 				on: SERVER.exec(reason.text)?.[1] ?? null,
 				command: START_HEKAFSD_THERE,
-				text: 'Starts it there.',
+				text: 'Start hekafsd.',
 			};
 		case 'split-brain':
 			return remedy(
 				`${hfs(at, 'volfile')} > ~/hekafs.vol; $(glusterfs --print-libexecdir)/glfsheal hekafs split-brain-info volfile-path ~/hekafs.vol`,
-				'Names the files; docs/OPERATING.md ("Split brain") says how to choose a version.',
+				'List the affected files, then choose a version as described in docs/OPERATING.md, "Split brain".',
 			);
 		case 'two-filesystems':
 			return changingOver(reported, reason.remedy);
 		case 'port-in-use':
 			return on === null
 				? remedy(null, reason.remedy)
-				: remedy('hfs_config doctor', 'Shows the command that stops the process.');
+				: remedy('hfs_config doctor', 'Run doctor there to identify the process.');
 		case 'not-joined':
 		case 'peer-untrusted':
 		case 'mirror-incomplete':
@@ -185,18 +189,18 @@ const findingOf = (told: ReportedReason, self: SelfSeen, reported: readonly Repo
 const toldBy = (report: StatusReport, on: string | null): readonly ReportedReason[] =>
 	report.reasons.flatMap(reason => {
 		const code = reason.code === 'brick-down' && PORT_IN_USE.test(reason.text) ? 'port-in-use' : reason.code;
-		// examine-trust.ts finds these two, also while hekafsd is down.
+		// examine-trust.ts detects these two, even while hekafsd is down.
 		if (code === 'not-joined' || code === 'peer-untrusted') return [];
 		return isListed(code) ? [{reason: {...reason, code}, report, on}] : [];
 	});
 
-/** Whether examine-ports.ts makes the same finding, with the current process. */
+/** Whether examine-ports.ts reports the same conflict, with up-to-date process details. */
 const isSeenDirectly = ({code, subject}: Finding, {self, occupiedPorts}: Observations): boolean =>
 	code === 'port-in-use' &&
 	occupiedPorts.kind === 'seen' &&
 	occupiedPorts.value.some(({port}) => subject === `${self.uuid}:${port}`);
 
-/** Compares the sets that nodes have verified; a node that is behind follows within seconds. */
+/** Compares the server sets that the nodes have verified. A node that is behind normally catches up within seconds. */
 const sets = (
 	own: StatusReport,
 	others: ReadonlyArray<readonly [string, StatusReport]>,
@@ -212,8 +216,8 @@ const sets = (
 			finding(
 				'epoch-differs',
 				uuid,
-				`${name} has epoch ${report.set.epoch} (set ${setIdOf(report.set)}), this node epoch ${set.epoch} (set ${setIdOf(set)})`,
-				{on: isBehind ? name : null, command: 'hfs_config remount', text: 'Mounts what is recorded there.'},
+				`${name} has epoch ${report.set.epoch} (set ${setIdOf(report.set)}), but this node has epoch ${set.epoch} (set ${setIdOf(set)})`,
+				{on: isBehind ? name : null, command: 'hfs_config remount', text: 'Remount the recorded server set.'},
 			),
 		];
 	});
@@ -229,11 +233,11 @@ const keyrings = (
 			finding('keyring-differs', node.uuid, `the keyring of ${name} differs from that of this node`, {
 				on: name,
 				command: 'hfs_config members',
-				text: 'Synchronizes the keyrings and lists the members. If the list still differs from the one here, join the node with the wrong list again.',
+				text: "Synchronize the keyrings by listing the members. If the list still differs from this node's, rejoin the node whose list is wrong.",
 			}),
 		);
 
-/** Judges the reports of this node's hekafsd and of the members. */
+/** Checks the status reports of this node and of the other members. */
 export const examineAgreement = (seen: Observations): Examined => {
 	const {report, members, self} = seen;
 	const others =
@@ -259,6 +263,6 @@ export const examineAgreement = (seen: Observations): Examined => {
 			),
 		),
 		...(report.kind === 'seen' ? [] : [unseen('agreement', report.problem)]),
-		...passing.map(({text}) => unseen('agreement', `it is changing just now, look again: ${text}`)),
+		...passing.map(({text}) => unseen('agreement', `the state is changing; try again shortly (${text})`)),
 	]);
 };

@@ -1,4 +1,4 @@
-/** Judges this machine alone: settings, programs, disks, mounts, names, time limits. Pure. */
+/** Checks the local machine: settings, programs, disks, mounts, name resolution and FUSE timeouts. Pure. */
 import {hfs, installGlusterfs, showSpace, startGlusterd, startHere, wholeDisk} from './commands.ts';
 import {
 	type CheckName,
@@ -21,8 +21,8 @@ import {
 type Limits = Extract<Observations['requestLimits'], {kind: 'seen'}>['value'];
 
 /**
- * The kernel unmounts a FUSE filesystem when a request takes longer than the limit.
- * @returns what the limits mean for this node, a sentence each; none when they have no effect
+ * Explains the effect of the kernel's FUSE request timeouts, which abort a connection whose request takes too long.
+ * @returns One message per effect; empty if the timeouts do not affect this node.
  */
 export const timeLimitTexts = ({defaultS, maxS}: Limits, backend: SelfSeen['backend']): readonly string[] => {
 	const settings = [
@@ -32,18 +32,16 @@ export const timeLimitTexts = ({defaultS, maxS}: Limits, backend: SelfSeen['back
 	return [
 		...(backend === 'gluster' && settings !== ''
 			? [
-					`${settings}: when one request of the private GlusterFS mount takes longer, the kernel ends that mount; hekafsd makes another within seconds, but what was under way may fail`,
+					`${settings}: the kernel aborts the private GlusterFS mount if a request takes longer; hekafsd remounts within seconds, but operations in progress may fail`,
 				]
 			: []),
 		...(maxS > 0
-			? [
-					`fs.fuse.max_request_timeout = ${maxS}: nobody can wait that long for a lock in the filesystem; ETIMEDOUT comes before`,
-				]
+			? [`fs.fuse.max_request_timeout = ${maxS}: waits for a file lock fail with ETIMEDOUT before this limit`]
 			: []),
 	];
 };
 
-/** It affects only later mounts. */
+/** Affects only mounts that are created afterwards. */
 export const LIFT_TIME_LIMITS = 'sysctl -w fs.fuse.default_request_timeout=0 fs.fuse.max_request_timeout=0';
 
 const timeLimitFindings = (limits: Limits, self: SelfSeen): readonly Finding[] => {
@@ -56,48 +54,55 @@ const timeLimitFindings = (limits: Limits, self: SelfSeen): readonly Finding[] =
 			texts.join('; '),
 			here(
 				self.backend === 'gluster' ? `${LIFT_TIME_LIMITS} && ${hfs(self, 'remount')}` : LIFT_TIME_LIMITS,
-				'Lifts the limits until the next boot: take them out of /etc/sysctl.d, too. Lock waits are free of them once hekafsd was stopped and started.',
+				'Disable the timeouts, and remove them from /etc/sysctl.d as well. Lock waits stay limited until hekafsd is stopped and started again.',
 			),
 		),
 	];
 };
 
-/** All tests run on the machine's version, and a sample on the other one: Debian 12; Debian 13 and Ubuntu 24.04. */
+/**
+ * The versions of Debian 12 (10.3), and of Debian 13 and Ubuntu 24.04 (11.1). The full suite runs on one, a sample on
+ * the other.
+ */
 const TESTED_GLUSTERFS: readonly string[] = ['10.3', '11.1'];
+/** Whether HekaFS is tested with this GlusterFS version, such as `11.1`. */
 export const isTestedGlusterfs = (version: string | null): boolean =>
 	version !== null && TESTED_GLUSTERFS.includes(version);
 /**
- * A disk with a smaller free share counts as full. Small disks need a larger share, large ones a smaller one: a brick's log may take 16
- * MiB.
+ * A disk with less free space than this fraction counts as full. The absolute bounds below apply to very small and
+ * very large disks; a brick's log alone may take 16 MiB.
  */
 const LEAST_FREE_SHARE = 0.02;
 const LEAST_FREE_BYTES = {least: 32 * 1024 * 1024, most: 1024 * 1024 * 1024};
 const LEAST_FREE_INODES = {least: 1000, most: 100_000};
 
 const NOTHING: Examined = {findings: [], unchecked: []};
+/** Wraps findings in a check result. */
 export const found = (...findings: readonly Finding[]): Examined => ({findings, unchecked: []});
+/** Builds the result of a check that could not run. */
 export const unseen = (check: CheckName, text: string): Examined => ({
 	findings: [],
 	unchecked: [{check, text}],
 });
+/** Concatenates check results. */
 export const joined = (parts: readonly Examined[]): Examined => ({
 	findings: parts.flatMap(part => part.findings),
 	unchecked: parts.flatMap((part): readonly Unchecked[] => part.unchecked),
 	skipped: parts.flatMap(part => part.skipped ?? []),
 });
-/** Judges a fact if it was seen. */
+/** Evaluates an observation, or marks the check as incomplete if the observation failed. */
 export const judged = <T>(check: CheckName, fact: Seen<T>, judge: (value: T) => Examined): Examined =>
 	fact.kind === 'seen' ? judge(fact.value) : unseen(check, fact.problem);
 
-/** For `FILE:LINE: what is wrong`, the command turns the line into a comment. Other problems have no command. */
+/** For an error of the form `FILE:LINE: message`, the remedy comments out that line. */
 const settingFinding = (text: string): Finding => {
 	const [, file, line] = /^(\/[^:]+):(\d+): /.exec(text) ?? [];
 	const remedy =
 		file === undefined || line === undefined
-			? here('hekafsd --check-config', 'It names what is wrong; mend that.')
+			? here('hekafsd --check-config', 'Correct the setting that this command reports.')
 			: here(
 					`sed -i '${line}s/^/# /' ${quote(file)} && hekafsd --check-config`,
-					'Makes the line a comment, so that the default counts, and shows the settings.',
+					'Comment out the line, so that the default applies.',
 				);
 	return finding('config-invalid', text.split(': ', 1)[0]!, text, remedy);
 };
@@ -114,7 +119,7 @@ const settings = ({settings: problems, state}: Observations): Examined =>
 						state.problem,
 						here(
 							null,
-							`Put the file back from a backup. A node that is no config server can do without it: move it away, then start hekafsd.`,
+							'Restore the file from a backup. If this node is not a config server, you can instead move the file away and start hekafsd.',
 						),
 					),
 				),
@@ -128,10 +133,10 @@ const fuse = ({fuse: seen}: Observations): Examined =>
 					finding(
 						'fuse-missing',
 						'/dev/fuse',
-						value === 'missing' ? '/dev/fuse does not exist' : '/dev/fuse can not be opened',
+						value === 'missing' ? '/dev/fuse does not exist' : '/dev/fuse cannot be opened',
 						here(
 							`modprobe -q fuse; ${value === 'missing' ? '' : 'rm -f /dev/fuse; '}[ -c /dev/fuse ] || mknod -m 666 /dev/fuse c 10 229`,
-							'Loads the kernel module and makes the device.',
+							'Load the kernel module and create the device node.',
 						),
 					),
 				),
@@ -144,14 +149,14 @@ const isShort = (free: number, total: number, {least, most}: typeof LEAST_FREE_B
 const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare}: DiskSeen): Examined => {
 	const show = here(
 		showSpace(path),
-		'Shows what takes the space; remove or move what does not belong there, or make the filesystem larger.',
+		'Free some space or enlarge the filesystem. The command shows what uses the most.',
 	);
 	const remedy =
 		spare.length === 0
 			? show
 			: here(
 					`rm -f -- ${spare.map(quote).join(' ')}`,
-					'Removes logs that were moved aside; nothing needs them.',
+					'Delete the rotated logs, which are no longer needed.',
 				);
 	return found(
 		...(isShort(freeBytes, totalBytes, LEAST_FREE_BYTES)
@@ -159,7 +164,7 @@ const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare
 					finding(
 						'disk-full',
 						path,
-						`${what}: ${mib(freeBytes)} of ${mib(totalBytes)} are free at ${path}`,
+						`${what}: only ${mib(freeBytes)} of ${mib(totalBytes)} free at ${path}`,
 						remedy,
 					),
 				]
@@ -169,7 +174,7 @@ const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare
 					finding(
 						'inodes-full',
 						path,
-						`${what}: ${freeInodes} of ${totalInodes} inodes are free at ${path}`,
+						`${what}: only ${freeInodes} of ${totalInodes} inodes free at ${path}`,
 						{
 							...show,
 							command: `du -x --inodes ${wholeDisk(path)} | sort -rn | head -n 20`,
@@ -181,7 +186,7 @@ const disk = ({what, path, freeBytes, totalBytes, freeInodes, totalInodes, spare
 };
 
 const PACKAGE: Readonly<Record<string, string>> = {glusterfs: 'glusterfs-client'};
-const INSTALL = 'Installs the package that has it.';
+const INSTALL = 'Install the package that provides it.';
 
 const program = ({name, files}: ProgramSeen): Examined => {
 	const [first, ...others] = files;
@@ -192,17 +197,17 @@ const program = ({name, files}: ProgramSeen): Examined => {
 		);
 	}
 	if (isTestedGlusterfs(first.version)) return NOTHING;
-	const version = first.version === null ? 'tells no version' : `is version ${first.version}`;
+	const version = first.version === null ? 'reports no version' : `is version ${first.version}`;
 	const tested = others.find(file => isTestedGlusterfs(file.version));
 	if (tested !== undefined) {
-		const text = `${first.path} ${version} and hides ${tested.path} (${tested.version})`;
+		const text = `${first.path} ${version} and shadows ${tested.path} (${tested.version})`;
 		const command = `mv ${quote(first.path)} ${quote(`${first.path}.aside`)}; hash -r`;
 		return found(
 			finding(
 				'glusterfs-shadowed',
 				first.path,
 				text,
-				here(command, 'Moves the program aside that hides the other.'),
+				here(command, 'Rename the binary that comes first in PATH.'),
 			),
 		);
 	}
@@ -210,10 +215,10 @@ const program = ({name, files}: ProgramSeen): Examined => {
 		finding(
 			'glusterfs-untested',
 			first.path,
-			`${first.path} ${version}; tested are ${TESTED_GLUSTERFS.join(' and ')}`,
+			`${first.path} ${version}; the tested versions are ${TESTED_GLUSTERFS.join(' and ')}`,
 			here(
 				`for v in ${[...TESTED_GLUSTERFS].reverse().join(' ')}; do ${installGlusterfs('$v')} && break; done`,
-				'Installs a tested version: the newest that a package source has. Where yours is newer, keep it.',
+				'Install the newest tested version that is available. If your version is newer, do not downgrade.',
 			),
 		),
 	);
@@ -221,38 +226,39 @@ const program = ({name, files}: ProgramSeen): Examined => {
 
 const glusterd = ({glusterd: seen, self}: Observations): Examined =>
 	judged('glusterd', seen, service => {
-		if (service.kind === 'answers') return NOTHING;
-		const kill = service.kind === 'silent' && service.pid !== null ? `kill -KILL ${service.pid}; ` : '';
-		const remedy = here(kill + startGlusterd(self), 'Starts it.');
+		if (service.kind === 'running') return NOTHING;
+		const kill = service.kind === 'unresponsive' && service.pid !== null ? `kill -KILL ${service.pid}; ` : '';
+		const remedy = here(kill + startGlusterd(self), 'Start glusterd.');
 		return found(finding('glusterd-down', self.hostname, service.problem, remedy));
 	});
 
-/** @param kill ends the one that runs */
+/** @param kill Shell prefix that kills the running hekafsd; empty if none is running. */
 const restart = (self: SelfSeen, kill: string, text: string): Remedy => {
 	const start = startHere(self);
 	return start === null
-		? here(
-				null,
-				'Start it again as it was started, with all its flags: this instance has directories of its own.',
-			)
+		? here(null, 'Start hekafsd with its original flags; this instance does not use the default directories.')
 		: here(kill + start, text);
 };
 
 const hekafsd = ({hekafsd: seen, self}: Observations): Examined =>
 	judged('hekafsd', seen, service => {
 		switch (service.kind) {
-			case 'answers':
+			case 'running':
 				return NOTHING;
 			case 'down': {
-				const remedy = restart(self, '', 'Starts it; it takes over what a killed one left mounted.');
+				const remedy = restart(
+					self,
+					'',
+					'Start hekafsd. It takes over any mounts that a killed hekafsd left behind.',
+				);
 				return found(finding('hekafsd-down', self.hostname, service.problem, remedy));
 			}
-			case 'silent': {
+			case 'unresponsive': {
 				const kill = service.pid === null ? '' : `kill -KILL ${service.pid}; `;
 				const remedy = restart(
 					self,
 					kill,
-					'Ends it and starts it again, unless the next one has started by itself.',
+					'Kill and restart hekafsd, unless it has already restarted automatically.',
 				);
 				return found(finding('hekafsd-unresponsive', self.hostname, service.problem, remedy));
 			}
@@ -267,27 +273,24 @@ const xattr = ({xattr: seen}: Observations): Examined =>
 					finding(
 						'no-trusted-xattrs',
 						path,
-						`${path} lies on ${type}, which takes no trusted extended attributes`,
+						`${path} is on ${type}, which does not support trusted.* extended attributes`,
 						emptyMount
 							? here(
 									`umount ${quote(path)}`,
-									'Unmounts it: it is empty, and bricks come to the filesystem below.',
+									'Unmount the empty filesystem, so that bricks are created on the underlying one.',
 								)
 							: here(
 									null,
-									`Put the state directory on ext4 or XFS, the bricks with it (--state, --brick-dir), then start hekafsd.`,
+									'Move the state and brick directories (--state, --brick-dir) to ext4 or XFS, then start hekafsd.',
 								),
 					),
 				),
 	);
 
 const leftovers = ({leftovers: seen, hekafsd: daemon}: Observations): Examined => {
-	// The next start takes the mounts over, so a hekafsd that does not run is the finding.
-	if (daemon.kind === 'seen' && daemon.value.kind !== 'answers')
-		return unseen(
-			'mounts',
-			'while hekafsd does not run nobody can say which are in use; its start clears them',
-		);
+	// The next hekafsd takes these mounts over, so the stopped daemon is the only finding.
+	if (daemon.kind === 'seen' && daemon.value.kind !== 'running')
+		return unseen('mounts', 'hekafsd is not running; it cleans up stale mounts when it starts');
 	return judged('mounts', seen, list =>
 		found(
 			...list.map(({path, pid}) =>
@@ -297,7 +300,7 @@ const leftovers = ({leftovers: seen, hekafsd: daemon}: Observations): Examined =
 					`${path} is mounted, but hekafsd does not use it${pid === null ? ', and no process serves it' : ` (process ${pid})`}`,
 					here(
 						`umount -l ${quote(path)}${pid === null ? '' : `; kill ${pid}`}`,
-						'Takes the mount away; open files in it end with an error.',
+						'Unmount it. Files that are open on it will return errors.',
 					),
 				),
 			),
@@ -305,11 +308,11 @@ const leftovers = ({leftovers: seen, hekafsd: daemon}: Observations): Examined =
 	);
 };
 
-/** The address by which members reach this machine: the one on the way to them, where that is known. */
+/** Returns this machine's source address on the route to the members, or any of its addresses if that is unknown. */
 export const ownAddress = ({self, wayOut}: Observations): string =>
 	(wayOut.kind === 'seen' ? wayOut.value?.address : undefined) ?? self.address;
 
-/** Whether another node may call this one by that name. A hostname that nobody uses needs no address. */
+/** Whether another node may use this name to reach this node. An unused host name does not have to resolve. */
 const isUsed = (name: string, {members, report}: Observations): boolean =>
 	members.kind === 'unseen' ||
 	members.value.some(({reach}) => reach.kind === 'seen' && reach.value.called === name) ||
@@ -317,7 +320,7 @@ const isUsed = (name: string, {members, report}: Observations): boolean =>
 
 const names = (all: Observations): Examined => {
 	const {names: seen, members} = all;
-	/** The address of a node, as other nodes know it. */
+	/** Looks up a node's address as other members resolve it; null means this node. */
 	const addressOf = (node: string | null): string | undefined =>
 		node === null
 			? ownAddress(all)
@@ -334,15 +337,12 @@ const names = (all: Observations): Examined => {
 				return finding(
 					'name-unresolved',
 					name,
-					`${name}, ${node === null ? "this node's own name" : `the name of node ${node}`}, has no address here: ${problem}`,
+					`cannot resolve ${name} (${node === null ? 'this node' : `node ${node}`}): ${problem}`,
 					address === undefined
-						? here(
-								null,
-								`Add a line with its address to /etc/hosts, or mend the name service; \`getent hosts ${name}\` tries it.`,
-							)
+						? here(null, `Add the name to /etc/hosts or fix DNS, then test with \`getent hosts ${name}\`.`)
 						: here(
 								`echo ${quote(`${address} ${name}`)} >> /etc/hosts`,
-								'Tells this machine its address, which another node knows.',
+								'Add the address that other nodes use to /etc/hosts.',
 							),
 				);
 			}),
@@ -356,14 +356,14 @@ const routes = ({routes: seen}: Observations): Examined =>
 				finding(
 					'route-blocked',
 					node,
-					`this machine throws away what is sent to node ${node}: ${route}`,
-					here(`ip route del ${route}`, 'Removes that route.'),
+					`a local route discards packets to node ${node}: ${route}`,
+					here(`ip route del ${route}`, 'Delete the route.'),
 				),
 			),
 		),
 	);
 
-/** Makes all these checks. With a local backend, those about GlusterFS are left out. */
+/** Runs all local checks. The GlusterFS checks are skipped with `--backend local`. */
 export const examineMachine = (seen: Observations): Examined => {
 	const gluster = seen.self.backend === 'gluster';
 	return joined([

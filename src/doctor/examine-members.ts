@@ -1,5 +1,5 @@
 /**
- * Judges the other members: which ones are cut off, ports in both directions, clocks, versions, and whether they take this node for a
+ * Checks the other members: reachability in both directions, clocks, versions, and whether they accept this node as a
  * member. Pure.
  */
 import {hostPort} from '../membership/address.ts';
@@ -27,54 +27,57 @@ import {
 import {type Examined, finding, type Finding, here, quote, type Remedy, there} from './finding.ts';
 import {type MemberSeen, type Observations} from './observations.ts';
 
-const NO_FIREWALL = 'no firewall that is known here has rules; look at filters on the way between the nodes';
-/** The subject of a finding about a port: the node that listens, and the port. */
+const NO_FIREWALL = 'No known firewall has any rules, so check for packet filters between the nodes';
+/** Builds the subject of a port finding from the listening node and the port. */
 const portSubject = (node: NodeUuid | string, port: number): string => `${node}:${port}`;
 
 const opening = (on: string | null, command: string | undefined, port: number): Remedy => ({
 	on,
 	command: command ?? null,
-	text: command === undefined ? `Let ${port}/tcp pass: ${NO_FIREWALL}.` : `Lets ${port}/tcp pass.`,
+	text: command === undefined ? `Allow ${port}/tcp. ${NO_FIREWALL}.` : `Allow ${port}/tcp in the firewall.`,
 });
 
-/** A port on a member gives no answer although the machine does. */
+/** Builds the finding for a port that drops packets although other ports of the member respond. */
 const blockedThere = (member: MemberSeen, seen: PortSeen): Finding => {
 	const firewall = member.reach.kind === 'seen' ? member.reach.value.firewall : undefined;
 	return finding(
 		'port-blocked',
 		portSubject(member.uuid, seen.port),
-		`nothing comes back from port ${seen.port}/tcp of ${nodeName(member)}, although the machine answers`,
+		`port ${seen.port}/tcp of ${nodeName(member)} does not respond, although the machine is up`,
 		opening(member.name, firewall && openPort(firewall, seen.port), seen.port),
 	);
 };
 
-/** Whether the brick of a node runs: then its hekafsd usually does, too. */
+/** Whether a member's brick is running, in which case its hekafsd usually is too. */
 const isBrickUp = ({uuid, brick}: MemberSeen, {report}: Observations): boolean =>
 	brick?.result === 'open' ||
 	(report.kind === 'seen' && report.value.servers.some(server => server.uuid === uuid && server.up));
 
-/** A connection is refused when nothing listens at the port, but also by a firewall that rejects instead of dropping. */
+/**
+ * A refused connection means either that nothing is listening, or that a firewall rejects packets instead of dropping
+ * them.
+ */
 const refusingHttp = (member: MemberSeen, seen: Observations): Finding => {
 	const {http, name, uuid} = member;
 	if (isBrickUp(member, seen))
 		return finding(
 			'port-blocked',
 			portSubject(uuid, http.port),
-			`port ${http.port}/tcp of ${nodeName(member)} refuses connections, but its brick is up: most likely hekafsd runs there, and a firewall rejects them`,
+			`port ${http.port}/tcp of ${nodeName(member)} refuses connections, but its brick is up: a firewall probably rejects them`,
 			there(
 				name,
 				'hfs_config doctor',
-				`Says whether hekafsd runs there, and gives the command that starts it or lets ${http.port}/tcp pass.`,
+				`Run doctor there. It prints the command that starts hekafsd or opens ${http.port}/tcp.`,
 			),
 		);
 	return finding(
 		'peer-down',
 		uuid,
-		`port ${http.port}/tcp of ${nodeName(member)} refuses connections: hekafsd does not run there, or a firewall rejects them`,
+		`port ${http.port}/tcp of ${nodeName(member)} refuses connections: hekafsd is not running, or a firewall rejects them`,
 		there(
 			name,
 			START_HEKAFSD_THERE,
-			'Starts it if it does not run. If it does, `hfs_config doctor` there finds the firewall.',
+			'Start hekafsd. If it is already running, run `hfs_config doctor` there to check the firewall.',
 		),
 	);
 };
@@ -85,14 +88,14 @@ const refusingBrick = (member: MemberSeen, {port}: PortSeen): Finding => {
 		return finding(
 			'port-blocked',
 			portSubject(uuid, port),
-			`port ${port}/tcp of ${nodeName(member)} refuses connections, but its brick runs: a firewall rejects them`,
+			`port ${port}/tcp of ${nodeName(member)} refuses connections, but its brick is running: a firewall rejects them`,
 			opening(name, reach.kind === 'seen' ? openPort(reach.value.firewall, port) : undefined, port),
 		);
 	return finding(
 		'brick-unreachable',
 		uuid,
-		`nobody listens at port ${port}/tcp of ${nodeName(member)}, where its brick should`,
-		there(name, 'hfs_config heal', 'Starts the brick if it can, and says why not.'),
+		`the brick of ${nodeName(member)} is not listening on port ${port}/tcp`,
+		there(name, 'hfs_config heal', 'Try to start the brick; the command reports any error.'),
 	);
 };
 
@@ -102,12 +105,12 @@ const isSilent = ({http, brick, glusterd}: MemberSeen): boolean =>
 	);
 
 /**
- * A new machine has the name or the address of a member. When it is probed, glusterd answers "already in peer list" and goes on waiting for
- * the old machine.
+ * Builds the finding for a new machine that has a member's name or address. Probing it is not enough: glusterd replies
+ * "already in peer list" and still expects the old machine.
  */
 const replaced = (member: MemberSeen, {self}: Observations, mayRetire: boolean): Finding => {
 	const {uuid, name, brick, claim, listed} = member;
-	// The removal comes first: a revocation after the detach would invalidate the token.
+	// Remove first: a revocation after the detach would invalidate the token.
 	const steps = [
 		...(brick === null && listed === 'never' ? [] : [hfs(self, `remove ${uuid}`)]),
 		`gluster --mode=script peer detach ${quote(name)} force`,
@@ -117,21 +120,21 @@ const replaced = (member: MemberSeen, {self}: Observations, mayRetire: boolean):
 	return finding(
 		'node-replaced',
 		uuid,
-		`${name} is another machine now, node ${claim?.uuid}: the cluster still expects ${uuid} at that address`,
+		`${name} is now a different machine (node ${claim?.uuid}), but the cluster still expects node ${uuid} at that address`,
 		mayRetire
 			? here(
 					steps.join(' && '),
-					`Only if ${name} resolves to the right address and the old machine is permanently lost: removes the old one, and prints the command that joins the new one; run that on ${name}.${brick === null ? '' : ' Then `hfs_config serve` there makes it a config server.'}`,
+					`Make sure that ${name} resolves to the right address and that the old machine is permanently lost. Then remove the old node, and run the printed join command on ${name}.${brick === null ? '' : ' Finally run `hfs_config serve` there to make it a config server.'}`,
 				)
-			: here(null, 'Make the other config servers reachable first: without a quorum no node can be removed.'),
+			: here(null, 'Make the other config servers reachable first: removing a node requires quorum.'),
 	);
 };
 
-/** The port of the member's hekafsd accepts connections, but no hekafsd answers. */
+/** Builds the finding for a hekafsd port that accepts connections but does not answer requests. */
 const notHekafsd = (member: MemberSeen): Finding => {
 	const {name, uuid, http, has} = member;
 	const where = `port ${http.port}/tcp of ${nodeName(member)}`;
-	const remedy = there(name, 'hfs_config doctor', 'Names the process, and shows the command that stops it.');
+	const remedy = there(name, 'hfs_config doctor', 'Run doctor there to identify the process.');
 	return has === 'no-tls'
 		? finding('port-in-use', portSubject(uuid, http.port), `${where} is in use by another program`, remedy)
 		: finding(
@@ -145,26 +148,28 @@ const notHekafsd = (member: MemberSeen): Finding => {
 const isNotHekafsd = (member: MemberSeen): boolean =>
 	member.has === 'no-answer' || (member.has === 'no-tls' && !runsOldVersion(member));
 
-/** Judges the way from this node to the member. Other checks find names without an address and routes that lead nowhere. */
+/**
+ * Checks connections from this node to a member. Unresolvable names and blocking routes are reported by other checks.
+ */
 const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Examined => {
 	const {http, brick, glusterd, name, uuid} = member;
 	const all = [http, brick, glusterd].filter(port => port !== null);
 	if (all.every(({result}) => result === 'unresolved' || result === 'failed'))
 		return unseen('ports', `${nodeName(member)}: ${http.problem}`);
-	// A node that is no config server, or was retired, only has to leave the cluster.
+	// A node that is not a config server does not need to be retired, only detached.
 	const leaving =
 		brick === null
-			? `\`gluster --mode=script peer detach ${name} force\`. That revokes its key; to come back, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
+			? `\`gluster --mode=script peer detach ${name} force\`. This revokes its key; to return, it needs \`gluster peer probe ${name}\` here and a new \`hfs_config join\``
 			: `\`hfs_config retire ${uuid}\``;
 	if (isSilent(member))
 		return found(
 			finding(
 				'node-unresponsive',
 				uuid,
-				`${nodeName(member)} does not answer at all: no port gives a sign`,
+				`${nodeName(member)} does not respond on any port`,
 				here(
 					null,
-					`Is the machine on, and is its network? \`ping ${name}\` shows it.${mayRetire ? ` Only if it will never come back: ${leaving}.` : ''}`,
+					`Check its power and network, for example with \`ping ${name}\`.${mayRetire ? ` Only if it is permanently lost, run ${leaving}.` : ''}`,
 				),
 			),
 		);
@@ -177,8 +182,8 @@ const outward = (member: MemberSeen, seen: Observations, mayRetire: boolean): Ex
 			finding(
 				'glusterd-down',
 				uuid,
-				`glusterd does not run on ${nodeName(member)}`,
-				there(name, START_GLUSTERD_THERE, 'Starts it.'),
+				`glusterd is not running on ${nodeName(member)}`,
+				there(name, START_GLUSTERD_THERE, 'Start glusterd.'),
 			),
 		);
 	return found(...findings);
@@ -189,7 +194,10 @@ const missingReport = ({http, report, ...member}: MemberSeen): Examined =>
 		? unseen('agreement', `${nodeName(member)}: ${report.problem}`)
 		: found();
 
-/** Ports of this node that refuse the member. If nothing listens there, that is a finding about this node, not about the way. */
+/**
+ * Reports local ports that refuse the member although a process listens on them. A missing listener is another
+ * finding.
+ */
 const rejected = (
 	member: MemberSeen,
 	{called, ports}: ReachAnswer,
@@ -205,7 +213,7 @@ const rejected = (
 					finding(
 						'port-blocked',
 						portSubject(self.uuid ?? self.hostname, port),
-						`${nodeName(member)} is refused at port ${port}/tcp of this node, which it calls ${called ?? 'nothing'}, although ${port === self.httpPort ? 'hekafsd' : 'the brick'} listens there: a firewall rejects it`,
+						`a firewall rejects connections from ${nodeName(member)} to port ${port}/tcp of this node (${called ?? 'address unknown'}), on which ${port === self.httpPort ? 'hekafsd' : 'the brick'} is listening`,
 						opening(null, openPort(self.firewall, port), port),
 					),
 				),
@@ -213,11 +221,11 @@ const rejected = (
 	);
 };
 
-/** Judges the way from the member to this node, as the member reports it. */
+/** Checks connections from a member to this node, as reported by the member. */
 const inward = (member: MemberSeen, seen: Observations): Examined => {
 	const {self} = seen;
 	if (member.http.result !== 'open')
-		return unseen('ports', `whether ${nodeName(member)} reaches this node: it can't be asked`);
+		return unseen('ports', `connections from ${nodeName(member)} to this node: its hekafsd is unreachable`);
 	return judged('ports', member.reach, answer => {
 		const {called, ports} = answer;
 		return joined([
@@ -225,7 +233,7 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
 			called === null
 				? unseen(
 						'ports',
-						`${nodeName(member)} does not know this node, so it can't say whether it reaches it`,
+						`connections from ${nodeName(member)} to this node: it has no address for this node`,
 					)
 				: found(),
 			found(
@@ -235,7 +243,7 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
 						finding(
 							'port-blocked',
 							portSubject(self.uuid ?? self.hostname, port),
-							`${nodeName(member)} does not reach port ${port}/tcp of this node, which it calls ${called ?? 'nothing'}: ${problem}`,
+							`${nodeName(member)} cannot reach port ${port}/tcp of this node (${called ?? 'address unknown'}): ${problem}`,
 							opening(null, openPort(self.firewall, port), port),
 						),
 					),
@@ -245,11 +253,11 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
 						finding(
 							'name-unresolved',
 							`${called ?? ''} on ${member.name}`,
-							`on ${nodeName(member)} the name of this node, ${called ?? ''}, has no address: ${problem}`,
+							`${nodeName(member)} cannot resolve this node's name, ${called ?? ''}: ${problem}`,
 							there(
 								member.name,
 								`echo '${ownAddress(seen)} ${called ?? ''}' >> /etc/hosts`,
-								'Tells that machine the address of this one.',
+								"Add this node's address to /etc/hosts.",
 							),
 						),
 					)
@@ -259,15 +267,18 @@ const inward = (member: MemberSeen, seen: Observations): Examined => {
 	});
 };
 
-/** While glusterd does not run there, its hekafsd may know no members. */
+/**
+ * Whether a member's peer list lacks this node. The list may be empty, and is ignored, while the member's glusterd is
+ * down.
+ */
 const isStranger = ({report, claim, glusterd}: MemberSeen, self: NodeUuid): boolean => {
 	const peers = report.kind === 'seen' ? report.value.members.map(({uuid}) => uuid) : claim?.peers;
 	return glusterd.result === 'open' && peers?.includes(self) === false;
 };
 
 /**
- * Judges whether the others take this node for a member. A node that was detached while it was off does not learn that from its own
- * glusterd.
+ * Checks that the other nodes list this node as a peer. If a node is detached while it is down, its own glusterd does
+ * not notice.
  */
 const examineAdmission = (
 	members: readonly MemberSeen[],
@@ -280,20 +291,20 @@ const examineAdmission = (
 		finding(
 			'not-a-member',
 			uuid ?? hostname,
-			`this node is not a peer of glusterd on ${strangers.map(nodeName).join(', ')}: it was detached (\`gluster peer detach\`), perhaps while it was off`,
+			`this node is not a peer of glusterd on ${strangers.map(nodeName).join(', ')}: it was detached (\`gluster peer detach\`), possibly while it was down`,
 			there(
 				issuer.name,
 				`gluster peer probe ${quote(hostname)} && ${printJoin()}`,
-				'Makes this node a peer again, and prints the command that joins it; run that command here.',
+				'Probe this node again, then run the printed join command on this node.',
 			),
 		),
 	);
 };
 
-/** The kernel's caches rely on clocks that agree within this (docs/adr/0017-what-the-kernel-keeps.md). */
+/** Maximum clock skew that the kernel cache logic tolerates (ADR-0017). */
 const CLOCK_LIMIT_MS = 10_000;
 
-/** Whether this node is on the side with the quorum: only there can a server be retired or called dead. */
+/** Whether this node is in the partition that has quorum. Only there is it safe to advise retiring a server. */
 const isWithQuorum = (members: readonly MemberSeen[], seen: Observations): boolean => {
 	const {self} = seen;
 	const set = ownSet(seen);
@@ -304,7 +315,7 @@ const isWithQuorum = (members: readonly MemberSeen[], seen: Observations): boole
 	return set != null && hasQuorum(set, up);
 };
 
-/** When half of all nodes or more are silent, the common cause is this node's own network. */
+/** If at least half of all nodes are unresponsive, the likely cause is this node's own network. */
 const isolation = (members: readonly MemberSeen[], {wayOut}: Observations): Examined => {
 	const silent = members.filter(isSilent);
 	if (silent.length < 2 || silent.length * 2 < members.length + 1) return found();
@@ -313,16 +324,16 @@ const isolation = (members: readonly MemberSeen[], {wayOut}: Observations): Exam
 		wayOut.kind === 'unseen'
 			? ''
 			: wayOut.value === null
-				? '; no route leads to them: an interface is down, or has lost its address'
-				: `; the way to them is ${wayOut.value.device} with address ${wayOut.value.address}`;
+				? '; there is no route to them, so an interface is down or has lost its address'
+				: `; the route to them uses ${wayOut.value.device} with address ${wayOut.value.address}`;
 	return found(
 		finding(
 			'node-isolated',
 			'network',
-			`this node reaches ${count} of the ${members.length} others, silent are ${silent.map(({name}) => name).join(', ')}${way}`,
+			`this node reaches ${count} of the ${members.length} other nodes (no response from ${silent.map(({name}) => name).join(', ')})${way}`,
 			here(
 				`ip -br address; ping -c 3 -W 2 ${quote(silent[0]!.name)}`,
-				'Look at the network of this node first: its cable, its interface (UP?), its address, the switch. Only if all that is well, look at the others; change no server set from here.',
+				"Check this node's network first: cable, interface state, address and switch. Then check the other nodes. Do not change the server set from this node.",
 			),
 		),
 	);
@@ -330,7 +341,10 @@ const isolation = (members: readonly MemberSeen[], {wayOut}: Observations): Exam
 
 const median = (sorted: readonly number[]): number => sorted[Math.floor((sorted.length - 1) / 2)]!;
 
-/** Finds the wrong clock: with three nodes or more it is the one that differs from the others; with two it can't be told, nor with two pairs. */
+/**
+ * Reports clocks that deviate from the median. With two nodes, or two equally large groups, the wrong clock cannot be
+ * identified.
+ */
 const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined => {
 	const read = members.flatMap(member =>
 		member.clock.kind === 'seen' ? [{member, ...member.clock.value}] : [],
@@ -341,7 +355,7 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 	const sorted = [0, ...read.map(({aheadMs}) => aheadMs)].toSorted((a, b) => a - b);
 	const apartMs = sorted[Math.floor(sorted.length / 2)]! - median(sorted);
 	const errorMs = Math.max(0, ...read.map(({uncertaintyMs}) => uncertaintyMs));
-	// Half of the clocks against the other half.
+	// The clocks form two groups of equal size.
 	if (apartMs - errorMs > CLOCK_LIMIT_MS)
 		return joined([
 			...silent,
@@ -352,7 +366,7 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 					`the clocks of this node and of ${read.map(({member}) => nodeName(member)).join(', ')} are up to ${Math.round(apartMs / 1000)} s apart`,
 					here(
 						null,
-						'Compare `date -u` on each with a clock that is right, and set the wrong one; then let chrony or systemd-timesyncd keep it.',
+						'Compare \`date -u\` on each node with a reliable clock and correct the wrong one. Then enable chrony or systemd-timesyncd.',
 					),
 				),
 			),
@@ -360,11 +374,11 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 	const middle = median(sorted);
 	const right = read.find(({aheadMs}) => Math.abs(aheadMs - middle) <= CLOCK_LIMIT_MS / 2)?.member;
 	const seconds = (ms: number): string =>
-		`${Math.round(Math.abs(ms) / 1000)} s ${ms < 0 ? 'behind' : 'ahead'}`;
+		`${Math.round(Math.abs(ms) / 1000)} s ${ms < 0 ? 'behind' : 'ahead of'}`;
 	const setFrom = (source: string): string =>
-		// Without an answer date(1) would set midnight.
+		// With an empty argument, date(1) would set the clock to midnight.
 		`t=$(curl -sI http://${source}/v1/status | sed -n 's/^[Dd]ate: //p'); [ -n "$t" ] && date -s "$t"`;
-	const words = 'Takes the time of a node that is right; then let chrony or systemd-timesyncd keep it.';
+	const words = 'Set the time from a node whose clock is correct, then enable chrony or systemd-timesyncd.';
 	const selfIsWrong = Math.abs(middle) > CLOCK_LIMIT_MS;
 	const wrong = read.filter(
 		({aheadMs, uncertaintyMs}) => Math.abs(aheadMs - middle) - uncertaintyMs > CLOCK_LIMIT_MS,
@@ -378,7 +392,7 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 						finding(
 							'clock-differs',
 							self.uuid ?? self.hostname,
-							`the clock of this node is ${seconds(-middle)} of most others`,
+							`the clock of this node is ${seconds(-middle)} most others`,
 							here(setFrom(hostPort(right.name, right.http.port)), words),
 						),
 					]
@@ -387,7 +401,7 @@ const clocks = (members: readonly MemberSeen[], {self}: Observations): Examined 
 				finding(
 					'clock-differs',
 					member.uuid,
-					`the clock of ${nodeName(member)} is ${seconds(aheadMs - middle)} of ${read.length > 1 ? 'most others' : "this node's"}`,
+					`the clock of ${nodeName(member)} is ${seconds(aheadMs - middle)} ${read.length > 1 ? 'most others' : "this node's"}`,
 					there(
 						member.name,
 						setFrom(right === undefined || selfIsWrong ? own : hostPort(right.name, right.http.port)),
@@ -414,11 +428,11 @@ const versions = (members: readonly MemberSeen[], seen: Observations): Examined 
 				finding(
 					'glusterfs-differs',
 					member.uuid,
-					`${nodeName(member)} has GlusterFS ${its}, this node ${own}`,
+					`${nodeName(member)} has GlusterFS ${its}, but this node has ${own}`,
 					{
 						on,
 						command: installGlusterfs(version),
-						text: 'Installs the same version there, where a package source has it and the one there is older.',
+						text: 'Install the same version on both nodes. The command works only as an upgrade, and only if the version is available.',
 					},
 				),
 			);
@@ -428,8 +442,8 @@ const versions = (members: readonly MemberSeen[], seen: Observations): Examined 
 				finding(
 					'hekafs-differs',
 					member.uuid,
-					`${nodeName(member)} runs hekafsd ${member.report.value.version}, this node ${ours}`,
-					here(null, 'Install the newer one on all nodes, one after the other.'),
+					`${nodeName(member)} runs hekafsd ${member.report.value.version}, but this node runs ${ours}`,
+					here(null, 'Install the newer version on all nodes, one at a time.'),
 				),
 			);
 		return list;
@@ -448,7 +462,7 @@ const compareWith = (members: readonly MemberSeen[], seen: Observations): Examin
 const NEEDS_MEMBERSHIP: Examined = {
 	...unseen(
 		'ports',
-		'other nodes answer only members, so their clocks, versions and reports are not checked either',
+		'other nodes answer only members, so their clocks, versions and status reports were skipped too',
 	),
 	skipped: ['clocks', 'versions', 'agreement'],
 };
@@ -457,7 +471,8 @@ const NEEDS_MEMBERSHIP: Examined = {
 const examinePeers = (members: readonly MemberSeen[], seen: Observations): Examined => {
 	const wrong = findWrongAddresses(seen, members);
 	const addressed = members.filter(({uuid}) => !wrong.some(({on, node}) => on === null && node === uuid));
-	// Any user can answer on a free port, so the certificate of the member's brick outweighs a claim.
+	// Any local user can listen on a free port, so the certificate of the member's brick outweighs an unauthenticated
+	// claim.
 	const isReplaced = ({uuid, claim}: MemberSeen): boolean =>
 		claim !== null && claim.uuid !== uuid && !seen.addresses.some(({holders}) => holders.includes(uuid));
 	const present = addressed.filter(member => !isReplaced(member));
@@ -473,7 +488,7 @@ const examinePeers = (members: readonly MemberSeen[], seen: Observations): Exami
 	);
 	const others = present.filter(member => !untrusted.includes(member));
 	const comparable = others.filter(({has}) => has === null);
-	// While a name is wrong, a node that seems lost may be running.
+	// While a name resolves incorrectly, a node that seems lost may still be running.
 	const mayRetire = isTrusted && wrong.length === 0 && isWithQuorum(others, seen);
 	return joined([
 		found(
@@ -490,12 +505,13 @@ const examinePeers = (members: readonly MemberSeen[], seen: Observations): Exami
 	]);
 };
 
+/** Runs all checks that involve other nodes. */
 export const examineMembers = (seen: Observations): Examined => {
 	if (seen.self.backend === 'local') return found();
 	if (seen.members.kind === 'seen') return examinePeers(seen.members.value, seen);
 	const notJoined = ownJoinFinding(seen, []);
 	return joined([
-		unseen('ports', seen.members.problem),
+		{...unseen('ports', seen.members.problem), skipped: ['clocks', 'versions']},
 		notJoined === undefined ? found() : found(notJoined),
 	]);
 };

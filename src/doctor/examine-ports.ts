@@ -3,6 +3,7 @@ import {found, judged} from './examine-machine.ts';
 import {type Examined, finding, here} from './finding.ts';
 import {type Observations} from './observations.ts';
 
+/** Reports each local port of hekafsd or the brick that another process occupies. */
 export const examineOwnPorts = ({self, occupiedPorts}: Observations): Examined =>
 	judged('ports', occupiedPorts, ports =>
 		found(
@@ -20,7 +21,7 @@ export const examineOwnPorts = ({self, occupiedPorts}: Observations): Examined =
 					`port ${port} is in use by ${description}, so ${user} cannot listen`,
 					here(
 						pid === undefined ? null : `kill ${pid}`,
-						`${pid === undefined ? 'Stop' : 'Stops'} that process; ${user} then takes the port without a restart. If the process needs the port, ${alternative}.`,
+						`Stop that process; ${user} then binds the port without a restart. If the process needs the port, ${alternative}.`,
 					),
 				);
 			}),

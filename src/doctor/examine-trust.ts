@@ -7,9 +7,10 @@ import {found, joined, judged} from './examine-machine.ts';
 import {type Examined, finding, type Finding, here, quote, type Remedy, there} from './finding.ts';
 import {type KeysSeen, type MemberSeen, type Observations} from './observations.ts';
 
+/** Formats a node as `name (UUID)`. */
 export const nodeName = ({name, uuid}: Pick<MemberSeen, 'name' | 'uuid'>): string => `${name} (${uuid})`;
 
-/** The server set according to hekafsd, else according to its state file. */
+/** Returns the server set from hekafsd's report, or from the state file if there is no report. */
 export const ownSet = ({report, state}: Pick<Observations, 'report' | 'state'>): ServerSet | null =>
 	report.kind === 'seen' ? report.value.set : state.kind === 'seen' ? (state.value?.set ?? null) : null;
 
@@ -23,19 +24,19 @@ const keyFindings = (keys: KeysSeen, seen: Observations): readonly Finding[] => 
 			seen.report.kind === 'seen' && seen.report.value.set !== null
 				? here(
 						`${restrict} && ${rotate}`,
-						'Restricts the file, and replaces the key, which may have been copied.',
+						'Restrict access to the file, and rotate the key, which may have been copied.',
 					)
 				: here(
 						restrict,
-						`Restricts the file. The key may have been copied, so run \`${rotate}\` once the filesystem is mounted.`,
+						`Restrict access to the file. The key may have been copied, so run \`${rotate}\` once the filesystem is mounted.`,
 					),
 		'key-invalid': here(
 			`mv ${file} ${file}.damaged`,
-			'Moves the file aside. Restart hekafsd, which generates a new key; then run `hfs_config token` on a member and `hfs_config join TOKEN` here.',
+			'Move the file away and restart hekafsd, which generates a new key. Then run `hfs_config token` on a member and `hfs_config join TOKEN` here.',
 		),
 		'keyring-invalid': here(
 			`mv ${file} ${file}.damaged`,
-			'Moves the file aside. Restart hekafsd; then run `hfs_config token` on a member and `hfs_config join TOKEN` here, which restores the keyring.',
+			'Move the file away and restart hekafsd. To restore the keyring, run `hfs_config token` on a member and `hfs_config join TOKEN` here.',
 		),
 	};
 	return [finding(keys.kind, keys.file, keys.problem, remedies[keys.kind])];
@@ -53,13 +54,13 @@ export const examineKeys = (seen: Observations): Examined =>
 							'openssl-missing',
 							'openssl',
 							'the program openssl is not installed',
-							here('apt-get install -y openssl', 'Installs it.'),
+							here('apt-get install -y openssl', 'Install openssl.'),
 						),
 					),
 		),
 	]);
 
-/** The peer on which to request a token: preferably a config server that has a keyring. */
+/** Chooses the peer on which to issue a token, preferring a config server that has a keyring. */
 export const chooseIssuer = (peers: readonly MemberSeen[]): MemberSeen | undefined => {
 	const rank = ({has, brick}: MemberSeen): number => (has === 'keyring' ? 0 : 2) + (brick === null ? 1 : 0);
 	return peers.toSorted((a, b) => rank(a) - rank(b))[0];
@@ -67,7 +68,10 @@ export const chooseIssuer = (peers: readonly MemberSeen[]): MemberSeen | undefin
 
 const claimsCluster = ({has}: MemberSeen): boolean => has === 'filesystem' || has === 'keyring';
 
-/** Why this node has to join. Derived from its files where hekafsd does not report it, as when hekafsd is down. */
+/**
+ * Returns the reason why this node has to join. Falls back on its files if hekafsd reports none, for example because
+ * it is down.
+ */
 const notJoinedReason = (seen: Observations, members: readonly MemberSeen[]): Reason | undefined => {
 	const {keys, report, self} = seen;
 	const reported = report.kind === 'seen' && report.value.reasons.find(({code}) => code === 'not-joined');
@@ -87,18 +91,22 @@ const notJoinedReason = (seen: Observations, members: readonly MemberSeen[]): Re
 
 const joinRemedy = (seen: Observations, members: readonly MemberSeen[], reason: Reason): Remedy => {
 	const issuer = chooseIssuer(members.filter(claimsCluster));
-	const text = 'Prints the command that joins this node; run that command here.';
+	const text = 'Issue a token, then run the printed join command on this node.';
 	const first = ownSet(seen)?.servers[0];
 	const hasNoKeyring = seen.keys.kind === 'seen' && seen.keys.value.kind === 'no-keyring';
-	// After an upgrade from 0.2 no node has a keyring. Every doctor names the same server, so that only one keyring is created.
+	// After an upgrade from 0.2 no node has a keyring. All nodes must name the same server, so that only one keyring is
+	// created.
 	if (hasNoKeyring && first !== undefined && issuer?.has !== 'keyring')
 		return first.uuid === seen.self.uuid
-			? here(printJoin(seen.self), 'Creates the keyring, and prints the command to run on every other node.')
+			? here(
+					printJoin(seen.self),
+					'Create the keyring, then run the printed join command on every other node.',
+				)
 			: there(first.address, printJoin(), text);
 	return issuer === undefined ? here(null, reason.remedy) : there(issuer.name, printJoin(), text);
 };
 
-/** The finding `not-joined` about this node, if it applies. */
+/** Builds the `not-joined` finding for this node, if it applies. */
 export const ownJoinFinding = (seen: Observations, members: readonly MemberSeen[]): Finding | undefined => {
 	const reason = notJoinedReason(seen, members);
 	const {uuid, hostname} = seen.self;
@@ -108,7 +116,10 @@ export const ownJoinFinding = (seen: Observations, members: readonly MemberSeen[
 /** Whether the peer's hekafsd predates mutual TLS. */
 export const runsOldVersion = ({has, claim}: MemberSeen): boolean => has === 'no-tls' && claim !== null;
 
-/** The finding about a peer whose key this node does not accept. It is a problem only if the peer is a config server. */
+/**
+ * Builds the finding for a peer whose key this node does not accept: a problem for a config server, otherwise a
+ * warning.
+ */
 export const untrustedPeerFinding = (member: MemberSeen, seen: Observations): Finding => {
 	const {name, uuid, claim, listed} = member;
 	const set = ownSet(seen);
@@ -123,7 +134,7 @@ export const untrustedPeerFinding = (member: MemberSeen, seen: Observations): Fi
 			there(
 				name,
 				null,
-				'Install HekaFS 0.3 or later and restart hekafsd. Then `hfs_config doctor` shows how to join.',
+				'Install HekaFS 0.3 or later and restart hekafsd. Then run `hfs_config doctor` for instructions on joining.',
 			),
 		);
 	if (set !== null && claim?.filesystemId != null && claim.filesystemId !== set.filesystemId)
@@ -134,14 +145,14 @@ export const untrustedPeerFinding = (member: MemberSeen, seen: Observations): Fi
 				'Both clusters keep working. To merge them, run `hfs_config token` in the one to keep and `hfs_config join TOKEN` on the nodes of the other; see OPERATING.md, "Two filesystems".',
 			),
 		);
-	const runThere = `Prints the command to run on ${name}`;
+	const runThere = `Issue a token, then run the printed join command on ${name}`;
 	switch (listed) {
 		case 'never':
 			return make('has not joined this cluster', join(`${runThere}, where hekafsd has to be running.`));
 		case 'revoked':
 			return make(
 				'was removed from this cluster, but is still a peer of glusterd',
-				join(`${runThere} if it is to join again. Otherwise: \`gluster peer detach ${name}\`.`),
+				join(`${runThere} if it should rejoin. Otherwise run \`gluster peer detach ${name}\`.`),
 			);
 		case 'valid':
 			return make(

@@ -1,27 +1,27 @@
-/** All findings of the doctor: their codes and severity, the check that makes them, why they matter, and the command that mends them. */
+/** The catalogue of the doctor's checks and findings, with each finding's severity and impact. */
 import {type ReasonCode} from '../membership/reason.ts';
 
-/** The checks, in an order in which causes come before their consequences. */
+/** The checks and their labels, ordered so that causes come before their consequences. */
 export const CHECKS = {
-	settings: 'settings of hekafsd',
-	keys: 'key and keyring',
-	fuse: '/dev/fuse',
-	disk: 'space and inodes',
-	programs: 'programs and versions of GlusterFS',
+	settings: 'Settings and state file',
+	keys: 'Key and keyring',
+	fuse: 'FUSE device and timeouts',
+	disk: 'Disk space and inodes',
+	programs: 'GlusterFS installation',
 	glusterd: 'glusterd',
 	hekafsd: 'hekafsd',
-	names: 'names of nodes',
-	routes: 'routes to nodes',
-	ports: 'ports, from here and to here',
-	clocks: 'clocks',
-	versions: 'versions on all nodes',
-	xattr: 'extended attributes for bricks',
-	mounts: 'mounts that nobody uses',
-	agreement: 'server set, markers, heals',
+	names: 'Name resolution',
+	routes: 'Routes to other nodes',
+	ports: 'Ports, inbound and outbound',
+	clocks: 'Clock synchronization',
+	versions: 'Software versions across nodes',
+	xattr: 'Extended attribute support',
+	mounts: 'Stale mounts',
+	agreement: 'Server set, markers and heals',
 } as const;
 export type CheckName = keyof typeof CHECKS;
 
-/** A problem prevents something, now or later; a warning should be mended before it becomes a problem. */
+/** A problem breaks something now or at the next start. A warning should be fixed before it becomes a problem. */
 type Severity = 'problem' | 'warning';
 
 interface FindingType {
@@ -32,14 +32,15 @@ interface FindingType {
 
 const entry = (check: CheckName, severity: Severity, why: string): FindingType => ({check, severity, why});
 
-const WRITES_STOP = 'while it is so, writes are refused on every node that sees it';
+const WRITES_STOP = 'every affected node refuses writes';
 
 /**
- * Codes that are also reasons of hekafsd have the same meaning here. Never renamed, never reused; docs/OPERATING.md has an entry for each.
+ * All findings, by code. A code that is also a status reason has the same meaning here. Codes are stable, and
+ * docs/OPERATING.md has an entry for each.
  */
 export const CATALOGUE = {
-	'config-invalid': entry('settings', 'problem', 'hekafsd does not start with it'),
-	'state-invalid': entry('settings', 'problem', 'hekafsd does not start before it knows what this node was'),
+	'config-invalid': entry('settings', 'problem', 'hekafsd cannot start with invalid settings'),
+	'state-invalid': entry('settings', 'problem', 'hekafsd cannot start without a valid state file'),
 	'key-exposed': entry(
 		'keys',
 		'problem',
@@ -50,32 +51,28 @@ export const CATALOGUE = {
 		'problem',
 		'hekafsd does not start, and GlusterFS cannot make new connections',
 	),
-	'keyring-invalid': entry('keys', 'problem', 'hekafsd does not start without knowing which keys to trust'),
+	'keyring-invalid': entry('keys', 'problem', 'hekafsd cannot start without a valid keyring'),
 	'keyring-differs': entry('keys', 'warning', 'one of the two nodes may still trust a node that was removed'),
-	'openssl-missing': entry(
-		'keys',
-		'problem',
-		'hekafsd needs it to create a key, at its first start and later',
-	),
-	'fuse-missing': entry('fuse', 'problem', 'neither hekafsd nor GlusterFS can mount anything without it'),
-	'fuse-time-limit': entry('fuse', 'warning', 'operations fail that would only have taken long'),
-	'disk-full': entry('disk', 'problem', 'a brick or a state file that finds no space stops this server'),
-	'inodes-full': entry('disk', 'problem', 'no file can be made there, however much space is left'),
-	'program-missing': entry('programs', 'problem', 'hekafsd runs these programs of GlusterFS'),
+	'openssl-missing': entry('keys', 'problem', 'hekafsd needs openssl to generate keys'),
+	'fuse-missing': entry('fuse', 'problem', 'neither hekafsd nor GlusterFS can mount a filesystem'),
+	'fuse-time-limit': entry('fuse', 'warning', 'slow operations fail instead of completing'),
+	'disk-full': entry('disk', 'problem', 'this server stops when its brick or state file cannot be written'),
+	'inodes-full': entry('disk', 'problem', 'no files can be created, even if space is available'),
+	'program-missing': entry('programs', 'problem', 'hekafsd depends on this GlusterFS program'),
 	'glusterfs-shadowed': entry(
 		'programs',
 		'problem',
-		'hekafsd runs the program that comes first in PATH, which is not the one of the other programs',
+		'hekafsd runs the first binary in PATH, which does not match the rest of the installation',
 	),
 	'glusterfs-untested': entry(
 		'programs',
 		'warning',
-		'how GlusterFS behaves when servers are lost was tried with the tested versions only',
+		'failure handling has not been tested with this version',
 	),
 	'glusterd-down': entry(
 		'glusterd',
 		'problem',
-		'without glusterd nobody knows who is a member: no server can join or leave',
+		'the list of peers is unavailable, so no server can join or leave',
 	),
 	'not-a-member': entry(
 		'glusterd',
@@ -90,61 +87,57 @@ export const CATALOGUE = {
 	'hekafsd-unresponsive': entry(
 		'hekafsd',
 		'problem',
-		'nobody keeps the mount and the brick of this node right',
+		'the mount and the brick of this node are not monitored or repaired',
 	),
-	'name-unresolved': entry('names', 'problem', 'nodes reach each other by these names'),
+	'name-unresolved': entry('names', 'problem', 'nodes cannot connect to each other by this name'),
 	'address-wrong': entry(
 		'names',
 		'problem',
 		'a node that answers with the wrong certificate is rejected, so the expected node counts as down',
 	),
-	'route-blocked': entry('routes', 'problem', 'nothing that is sent to that node leaves this machine'),
+	'route-blocked': entry('routes', 'problem', 'this node cannot send anything to that node'),
 	'node-isolated': entry(
 		'routes',
 		'problem',
-		'a node that is cut off takes all others for dead; they may well go on without it',
+		'this node sees all others as down, although they may be working without it',
 	),
 	'node-replaced': entry(
 		'glusterd',
 		'problem',
 		'the new machine can neither use the filesystem nor serve it, and the old one counts as down',
 	),
-	'node-unresponsive': entry('ports', 'problem', 'what runs there counts as lost'),
-	'peer-down': entry('ports', 'problem', 'its brick counts as down, and it hears of no change of the set'),
-	'port-blocked': entry(
-		'ports',
-		'problem',
-		'bricks and hekafsd need these ports between all nodes, both ways',
-	),
+	'node-unresponsive': entry('ports', 'problem', 'that node and its brick count as down'),
+	'peer-down': entry('ports', 'problem', 'its brick counts as down, and it misses changes of the server set'),
+	'port-blocked': entry('ports', 'problem', 'these ports must be open in both directions between all nodes'),
 	'port-in-use': entry(
 		'ports',
 		'problem',
 		'hekafsd or its brick cannot listen, so other nodes cannot reach it',
 	),
-	'brick-unreachable': entry('ports', 'problem', 'what is written now misses that server'),
+	'brick-unreachable': entry('ports', 'problem', 'new writes are not replicated to that server'),
 	'clock-differs': entry(
 		'clocks',
 		'problem',
-		'a change by a node whose clock is wrong can be missed by the others',
+		'other nodes may miss changes made on a node whose clock is wrong',
 	),
 	'glusterfs-differs': entry(
 		'versions',
 		'warning',
-		'of GlusterFS only the tested versions were tried together',
+		'this combination of GlusterFS versions has not been tested',
 	),
 	'hekafs-differs': entry('versions', 'warning', 'the server set must not be changed while versions differ'),
 	'no-trusted-xattrs': entry(
 		'xattr',
 		'problem',
-		'GlusterFS keeps its records in them: no brick can be made there',
+		'GlusterFS stores its metadata in these attributes, so no brick can be created there',
 	),
 	'mount-leftover': entry(
 		'mounts',
 		'warning',
-		'whoever touches it may hang, and it keeps files of an older set',
+		'processes that access it may hang, and it shows files of an older server set',
 	),
 	'no-filesystem': entry('agreement', 'problem', 'there is nothing to mount'),
-	'no-members': entry('agreement', 'problem', 'there is nobody from whom the filesystem could be mounted'),
+	'no-members': entry('agreement', 'problem', 'there is no node from which to mount the filesystem'),
 	'not-joined': entry(
 		'agreement',
 		'problem',
@@ -162,20 +155,35 @@ export const CATALOGUE = {
 	'marker-invalid': entry('agreement', 'problem', WRITES_STOP),
 	'markers-unreadable': entry('agreement', 'problem', WRITES_STOP),
 	'epoch-differs': entry('agreement', 'problem', 'a node that has mounted an older set refuses writes'),
-	'no-quorum': entry('agreement', 'problem', 'writes are refused, reads come from copies'),
+	'no-quorum': entry(
+		'agreement',
+		'problem',
+		'writes are refused, and reads are served from the local mirror',
+	),
 	'mount-failed': entry('agreement', 'problem', 'this node can neither read nor write the filesystem'),
-	'mount-unresponsive': entry('agreement', 'problem', 'operations on this node wait until their deadline'),
-	'brick-down': entry('agreement', 'problem', 'one replica less, until it runs again'),
-	'server-down': entry('agreement', 'warning', 'one replica less, until it is back'),
-	'split-brain': entry('agreement', 'problem', 'these files can not be read'),
-	'heals-pending': entry('agreement', 'warning', 'until they are done some files have fewer good replicas'),
-	'mirror-incomplete': entry('agreement', 'warning', 'without quorum this node would read an old copy'),
+	'mount-unresponsive': entry(
+		'agreement',
+		'problem',
+		'file operations on this node block until they time out',
+	),
+	'brick-down': entry('agreement', 'problem', 'redundancy is reduced until the brick is running again'),
+	'server-down': entry('agreement', 'warning', 'redundancy is reduced until the server is back'),
+	'split-brain': entry('agreement', 'problem', 'the affected files cannot be read'),
+	'heals-pending': entry(
+		'agreement',
+		'warning',
+		'some files have fewer up-to-date replicas until the heals finish',
+	),
+	'mirror-incomplete': entry('agreement', 'warning', 'without quorum, this node would serve outdated files'),
 } as const satisfies Readonly<Record<string, FindingType> & Record<ListedReason, FindingType>>;
 
 export type FindingCode = keyof typeof CATALOGUE;
 export const FINDING_CODES = Object.keys(CATALOGUE) as readonly FindingCode[];
 
-/** A reason that is no finding: it explains another one, passes by itself, or is found better by a check. */
+/**
+ * Status reasons that are not findings: they are transient, only add detail to another reason, or have a dedicated
+ * check.
+ */
 type Unlisted =
 	| 'starting'
 	| 'changing'
@@ -186,17 +194,19 @@ type Unlisted =
 	| 'members-unknown';
 export type ListedReason = Exclude<ReasonCode, Unlisted>;
 
+/** Whether a status reason is also a finding. */
 export const isListed = (code: ReasonCode): code is ListedReason => code in CATALOGUE;
-/** States that usually end by themselves within seconds; what is seen meanwhile says little. */
+/** States that usually end within seconds. Observations made during them are unreliable. */
 const PASSING: ReadonlySet<ReasonCode> = new Set(['starting', 'changing', 'stopping']);
+/** Whether a status reason describes a transient state. */
 export const passes = (code: ReasonCode): boolean => PASSING.has(code);
 
 export interface Remedy {
-	/** The node on which to run the command; null: this one. */
+	/** The node on which to run the command; null for this node. */
 	readonly on: string | null;
-	/** Lines for a root shell; null when no command can do it. */
+	/** Lines for a root shell; null if the fix is manual. */
 	readonly command: string | null;
-	/** The effect of the command, or the advice if there is no command. One sentence. */
+	/** What to do, in full sentences. */
 	readonly text: string;
 }
 
@@ -212,7 +222,7 @@ export interface Finding {
 	readonly remedy: Remedy;
 }
 
-/** Part of a check that could not be made. */
+/** A check, or a part of one, that could not run. */
 export interface Unchecked {
 	readonly check: CheckName;
 	readonly text: string;
@@ -222,20 +232,21 @@ export interface Unchecked {
 export interface Examined {
 	readonly findings: readonly Finding[];
 	readonly unchecked: readonly Unchecked[];
-	/** Checks that do not count as passed, for a reason that a finding or `unchecked` already gives. */
+	/** Checks that must not count as passed. A finding or an `unchecked` entry already gives the reason. */
 	readonly skipped?: readonly CheckName[];
 }
 
+/** Builds a finding, taking its check, severity and impact from the catalogue. */
 export const finding = (code: FindingCode, subject: string, text: string, remedy: Remedy): Finding => {
 	const {check, severity, why} = CATALOGUE[code];
 	return {code, check, severity, subject, text, why, remedy};
 };
 
-/** A command that is run on this node. */
+/** Builds a remedy to apply on this node. */
 export const here = (command: string | null, text: string): Remedy => ({on: null, command, text});
-/** A command for a shell on another node. */
+/** Builds a remedy to apply on another node. */
 export const there = (on: string, command: string | null, text: string): Remedy => ({on, command, text});
 
-/** A word of a command line as a POSIX shell reads it back. */
+/** Quotes an argument for a POSIX shell, if necessary. */
 export const quote = (word: string): string =>
 	/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

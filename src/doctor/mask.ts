@@ -1,18 +1,18 @@
-/** Removes from texts what must not leave the machine: secrets, tokens, names of the tree. Pure. */
+/** Redacts secrets and the names of users' files from text that goes into a support bundle. Pure. */
 import {TOKEN_PATTERN} from '../membership/join-token.ts';
 import {type PluginsReport} from '../membership/report.ts';
 
 export interface MaskOptions {
-	/** Our own directories, whose paths may be shown; anything deeper than `bricks/ID` belongs to the tree. */
+	/** HekaFS directories whose paths may be shown. `trees` takes precedence. */
 	readonly shown: readonly string[];
-	/** Directories that hold the tree, or held it: only the directory itself is shown. */
+	/** Directories that contain, or contained, users' files. Paths below them are redacted. */
 	readonly trees: readonly string[];
 }
 
-const SECRET = '‹secret›';
-const PATH = '‹path›';
+const SECRET = '\u2039secret\u203A';
+const PATH = '\u2039path\u203A';
 
-/** Forms of secrets in logs and settings. The first group of a pattern, if there is one, stays. */
+/** Patterns of secrets in logs and settings. The first capture group, if any, is preserved. */
 const TOKENS: readonly RegExp[] = [
 	TOKEN_PATTERN,
 	/-----BEGIN [^-]+-----[^]*?(?:-----END [^-]+-----|$)/g,
@@ -21,12 +21,12 @@ const TOKENS: readonly RegExp[] = [
 	/(\bbearer\s+)[^\s"',;]+/gi,
 	/(:\/\/[^\s/:@]*:)[^\s/@]+(?=@)/g,
 	/\beyJ[\w-]+\.[\w-]+\.[\w-]*/g,
-	// A key or a hash; UUIDs have hyphens and set ids 16 digits.
+	// A key or a hash. UUIDs (with hyphens) and set IDs (16 digits) do not match.
 	/(?<![\w-])[0-9a-fA-F]{32,}(?![\w-])/g,
 	/(?<![\w+/-])(?=[\w+/]*\d)(?=[\w+/]*[A-Z])(?=[\w+/]*[a-z])[A-Za-z0-9+]{40,}={0,2}(?![\w+/-])/g,
 ];
 
-/** @returns the text without secrets; paths stay */
+/** Redacts tokens, passwords and keys, but not paths. */
 export const maskSecrets = (text: string): string => {
 	let masked = text;
 	for (const form of TOKENS)
@@ -40,26 +40,29 @@ export const maskSecrets = (text: string): string => {
 const isBelow = (path: string, directory: string): boolean =>
 	path === directory || path.startsWith(`${directory}/`);
 const LIBRARY = /^\/(?:usr\/)?lib\/[a-z0-9_]+-linux-gnu\//;
-/** Names below a mount point that the machinery has given. */
+/** Paths of internal metadata and sentinels, relative to a mount point. */
 const MACHINERY =
 	/^\/\.hekafs(?:\/(?:healthy|writable|degraded|reason|status|members|servers|epoch|version|heals|metrics|control|set|change|lock|markers(?:\/[0-9a-f-]{36})?))?$/;
 
-/** Whether a path tells nothing of the tree. */
+/** Whether a path reveals no name of a user's file. */
 const mayBeShown = (path: string, {shown, trees}: MaskOptions): boolean => {
 	const tree = trees.find(directory => isBelow(path, directory));
 	if (tree !== undefined) return path === tree || MACHINERY.test(path.slice(tree.length));
 	return shown.some(directory => isBelow(path, directory)) || LIBRARY.test(path) || MACHINERY.test(path);
 };
 
-/** Where a name of the tree may begin: a path (not `//` in URLs, nor parts of words), `gfid:…>/name`, or a field that holds a name. */
+/**
+ * Matches where a file name may begin: an absolute path (not within a URL or word), `gfid:…>/name`, or a field that
+ * holds a name.
+ */
 const SUSPECT =
 	/(?<![\w./:-])\/[^\s"'`,;()[\]{}<>]*|(?<=>)\/|\b(?:basename|bname|entry|name|file|loc|path)\s*[=:]\s*(?=[^\s{[])/gi;
-/** Of the rest of a line, which may belong to a name with blanks, only these fields stay. */
+/** A name may contain spaces, so the rest of its line is dropped except for these fields. */
 const KEPT = /\{(?:errno|error|gfid|client|subvol|op_errno|ret)=[\w :<>-]{0,80}\}/g;
 
 /**
- * Masks one line of a log. From the first name of the tree on, only fields that can't hold one stay.
- * @returns the line without secrets and without names of the tree
+ * Redacts secrets from a log line, and everything from the first file name on, except fields that cannot contain a
+ * name.
  */
 export const maskLine = (line: string, options: MaskOptions): string => {
 	const text = maskSecrets(line);
@@ -68,7 +71,7 @@ export const maskLine = (line: string, options: MaskOptions): string => {
 		const path = found.replace(/[.:]+$/, '');
 		if (path.startsWith('/') && path.length > 1 && mayBeShown(path, options)) continue;
 		if (!path.startsWith('/')) {
-			// `path: /run/hekafs/…`: the text after it is checked separately.
+			// A label such as `path:` is harmless if a safe path follows it.
 			const rest = text.slice(match.index + found.length);
 			const next = /^\/[^\s"'`,;()[\]{}<>]*/.exec(rest)?.[0].replace(/[.:]+$/, '');
 			if (next !== undefined && mayBeShown(next, options)) continue;
@@ -81,15 +84,15 @@ export const maskLine = (line: string, options: MaskOptions): string => {
 };
 
 /**
- * Lines of hekafsd's log about files, plugins and their messages, which may contain any name. The first group stays: time, host, program,
- * and the subject. A test checks this against the sources.
+ * Matches hekafsd log lines about files and plugins, which may contain arbitrary names. The first group (time, host,
+ * program and topic) is preserved. A unit test checks the pattern against the log calls in the sources.
  */
 const OF_THE_TREE =
 	/^(\S+ (?:\S+ )?[\w.-]+(?:\[\d+\])?: (?:refused|hooks?|validators?|plugins?|heal|split brain|unknown word)\b).*$/;
-/** A path from the root of the tree, which errors may contain; `3/4` is none. */
+/** Matches a relative path, as found in error messages, but not a fraction such as `3/4`. */
 const RELATIVE = /(?<![\w./:$~-])(?!\d+\/\d)[\w.@+-]+\/[\w.@+/-]*/g;
 
-/** Masks one line of hekafsd's own log, which may name files by their path from the root of the tree. */
+/** Redacts a line of hekafsd's log, which may contain paths relative to the mount point. */
 const maskOwnLine = (line: string, options: MaskOptions): string => {
 	const [, about] = OF_THE_TREE.exec(line) ?? [];
 	if (about !== undefined) return `${about} ${PATH}`;
@@ -101,12 +104,15 @@ const maskOwnLine = (line: string, options: MaskOptions): string => {
 		: maskLine(`${line.slice(0, relative.index)}${PATH}`, options);
 };
 
-/** `[2026-01-02 03:04:05.678 +0000] …` of GlusterFS, `2026-01-02T03:04:05.678Z …` of hekafsd and the journal of systemd. */
+/**
+ * Matches the timestamp of GlusterFS (`[2026-01-02 03:04:05.678 +0000]`), hekafsd or journald
+ * (`2026-01-02T03:04:05.678Z`).
+ */
 const DATED = /^\[?\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d/;
 
 /**
- * Masks a log. Lines without a time are left out: they may be the rest of a name with a newline.
- * @param of `kernel`: its lines have no time
+ * Redacts a log. Lines without a timestamp are dropped, because they may continue a file name that contains a newline.
+ * @param source The writer of the log. Kernel lines have no date and are never dropped.
  */
 export const maskLog = (
 	text: string,
@@ -119,12 +125,12 @@ export const maskLog = (
 	const left = lines.length - kept.length;
 	return [
 		...kept.map(line => mask(line, options)),
-		...(left === 0 ? [] : [`(${left} lines without a time are left out)`]),
+		...(left === 0 ? [] : [`(omitted ${left} ${left === 1 ? 'line' : 'lines'} without a timestamp)`]),
 		'',
 	].join('\n');
 };
 
-/** A JSON value whose texts are masked; its keys stay. @param mask for each text */
+/** Applies `mask` to every string in a JSON value. Object keys are not changed. */
 export const maskJson = (value: unknown, mask: (text: string) => string): unknown => {
 	if (typeof value === 'string') return mask(value);
 	if (Array.isArray(value)) return value.map(one => maskJson(one, mask));
@@ -132,7 +138,7 @@ export const maskJson = (value: unknown, mask: (text: string) => string): unknow
 	return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, maskJson(one, mask)]));
 };
 
-/** The patterns and messages of plugins may name anything, so only their results stay. */
+/** Strips the patterns and messages, which may contain file names, from a plugin report. */
 export const maskPlugins = ({validators, hooks, problems}: PluginsReport): unknown => ({
 	validators: validators.map(one => ({...one, patterns: one.patterns.length})),
 	hooks: hooks.map(one => ({

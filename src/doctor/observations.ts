@@ -1,4 +1,4 @@
-/** The doctor's observations of this node and of the others: facts without judgement. */
+/** Types of the raw data that the doctor collects about this node and the others. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type MemberKey} from '../membership/keyring.ts';
 import {type NodeState} from '../membership/node-state.ts';
@@ -7,24 +7,24 @@ import {type PeerClaim} from '../membership/peer-claim.ts';
 import {type Firewall, type PortSeen, type ReachAnswer} from '../membership/reach.ts';
 import {type StatusReport} from '../membership/report.ts';
 
-/** A fact, or the reason why it is unknown. An unknown fact never counts as "all is well". */
+/** An observed value, or the reason why it is unknown. An unknown value never counts as healthy. */
 export type Seen<T> =
 	{readonly kind: 'seen'; readonly value: T} | {readonly kind: 'unseen'; readonly problem: string};
 
-/** The state of a daemon. `silent`: its process exists but does not answer. */
+/** The state of a daemon. `unresponsive`: its process exists but does not answer. */
 export type ServiceSeen =
-	| {readonly kind: 'answers'}
+	| {readonly kind: 'running'}
 	| {readonly kind: 'down'; readonly problem: string}
-	| {readonly kind: 'silent'; readonly pid: number | null; readonly problem: string};
+	| {readonly kind: 'unresponsive'; readonly pid: number | null; readonly problem: string};
 
 export interface ProgramSeen {
 	readonly name: string;
-	/** All files of that name in PATH, the one that is run first. */
+	/** All executables of this name, in PATH order. */
 	readonly files: ReadonlyArray<{readonly path: string; readonly version: string | null}>;
 }
 
 export interface DiskSeen {
-	/** The purpose of the place, for people. */
+	/** What the directory is used for, as shown in messages. */
 	readonly what: string;
 	readonly path: string;
 	/** Identifies the filesystem. */
@@ -34,21 +34,21 @@ export interface DiskSeen {
 	readonly freeInodes: number;
 	/** 0 when the filesystem does not count inodes. */
 	readonly totalInodes: number;
-	/** Our own files on the same filesystem that are no longer needed: old logs. */
+	/** Rotated HekaFS logs on the same filesystem, which can be deleted. */
 	readonly spare: readonly string[];
 }
 
 export interface XattrSeen {
-	/** The directory that was tried. */
+	/** The directory that was tested. */
 	readonly path: string;
 	readonly trusted: boolean;
-	/** Type of its filesystem, `ext4`. */
+	/** The filesystem type, such as `ext4`. */
 	readonly type: string;
-	/** Whether an empty filesystem is mounted at the directory for bricks itself. */
+	/** Whether the brick directory is itself the mount point of an empty filesystem. */
 	readonly emptyMount: boolean;
 }
 
-/** A mount of ours that is not in use, or whose process is gone. */
+/** A HekaFS mount that is no longer in use, or whose server process has exited. */
 export interface LeftoverSeen {
 	readonly path: string;
 	/** The process that serves it; null when there is none. */
@@ -57,7 +57,7 @@ export interface LeftoverSeen {
 
 export interface NameSeen {
 	readonly name: string;
-	/** Null: this node's own name. */
+	/** Null for this node's own name. */
 	readonly node: NodeUuid | null;
 	readonly addresses: readonly string[];
 	readonly problem: string;
@@ -66,21 +66,21 @@ export interface NameSeen {
 /** A route of this machine that discards packets for a member. */
 export interface RouteSeen {
 	readonly node: NodeUuid;
-	/** `blackhole 10.0.0.2`, as `ip route del` takes it. */
+	/** The argument for `ip route del`, such as `blackhole 10.0.0.2`. */
 	readonly route: string;
 }
 
-/** The way from this machine to the members, according to `ip route get`. */
+/** The route from this machine to the members, according to `ip route get`. */
 export interface WayOut {
 	readonly device: string;
-	/** This machine's own address on that way. */
+	/** The source address on this route. */
 	readonly address: string;
 }
 
 interface ClockSeen {
-	/** The other clock minus this one. */
+	/** The member's clock minus the local clock. */
 	readonly aheadMs: number;
-	/** The largest error of that difference. */
+	/** Upper bound of the measurement error. */
 	readonly uncertaintyMs: number;
 }
 
@@ -120,32 +120,32 @@ export interface MemberSeen {
 	/** Whether this node's keyring has a key for it. */
 	readonly listed: 'valid' | 'revoked' | 'never';
 	/**
-	 * Set if its port is open but gives no report. A `ClusterClaim`: the keys are not mutually listed. `no-tls`: the answer is in clear text.
-	 * `no-answer`: the request failed or timed out.
+	 * Set if the member's port is open but returned no report. A `ClusterClaim`: the two nodes do not trust each other's
+	 * keys. `no-tls`: the reply was in clear text. `no-answer`: the request failed or timed out.
 	 */
 	readonly has: ClusterClaim | 'no-tls' | 'no-answer' | null;
-	/** Null if it gave an authenticated report, or no public one. */
+	/** The member's unauthenticated public report; null if it sent an authenticated report, or none. */
 	readonly claim: PeerClaim | null;
 	readonly http: PortSeen;
-	/** Null when it is no config server. */
+	/** Null if the member is not a config server. */
 	readonly brick: PortSeen | null;
 	readonly glusterd: PortSeen;
 	readonly report: Seen<StatusReport>;
 	readonly clock: Seen<ClockSeen>;
-	/** The way from it to this node. */
+	/** The results of the member's connection attempts to this node. */
 	readonly reach: Seen<ReachAnswer>;
 }
 
 export interface SelfSeen {
 	readonly uuid: NodeUuid | null;
 	readonly hostname: string;
-	/** hekafsd's --run directory, and whether commands find it by themselves. */
+	/** hekafsd's `--run` directory, and whether `hfs_config` finds it without a flag. */
 	readonly run: string;
 	readonly runIsDefault: boolean;
 	readonly backend: 'gluster' | 'local';
 	readonly httpPort: number;
 	readonly brickPort: number;
-	/** Whether systemd has units for hekafsd and glusterd here. */
+	/** Those of `hekafsd` and `glusterd` that have a systemd unit on this machine. */
 	readonly units: readonly string[];
 	/** An address by which others may reach this machine. */
 	readonly address: string;
@@ -159,10 +159,10 @@ export interface Observations {
 	/** Errors in the settings, a line each, as hekafsd would report them. */
 	readonly settings: readonly string[];
 	readonly fuse: Seen<'usable' | 'missing' | 'unusable'>;
-	/** Seconds after which the kernel ends a FUSE mount that owes an answer; 0: never. */
+	/** The kernel's FUSE request timeouts in seconds; 0 means none. */
 	readonly requestLimits: Seen<{readonly defaultS: number; readonly maxS: number}>;
 	readonly hekafsd: Seen<ServiceSeen>;
-	/** The report of this node's hekafsd, once it no longer changes. */
+	/** The status report of the local hekafsd, after it has stabilized. */
 	readonly report: Seen<StatusReport>;
 	readonly state: Seen<NodeState | null>;
 	readonly keys: Seen<KeysSeen>;
@@ -175,10 +175,10 @@ export interface Observations {
 	readonly names: readonly NameSeen[];
 	readonly addresses: readonly AddressSeen[];
 	readonly routes: Seen<readonly RouteSeen[]>;
-	/** TCP ports of this machine at which programs listen for other machines. */
+	/** Local TCP ports that are listening on a non-loopback address. */
 	readonly listening: Seen<readonly number[]>;
 	readonly occupiedPorts: Seen<readonly OccupiedPort[]>;
-	/** Null when no route leads to any member. */
+	/** Null if there is no route to any member. */
 	readonly wayOut: Seen<WayOut | null>;
 	readonly members: Seen<readonly MemberSeen[]>;
 }

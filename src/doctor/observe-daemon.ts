@@ -1,4 +1,4 @@
-/** Looks at this node's hekafsd: the settings in force, whether it answers, and its report once that no longer changes. */
+/** Observes the local hekafsd: its effective settings, whether it responds, and its status report. */
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {errorCodeOf, HekafsError} from '../errors.ts';
@@ -12,11 +12,11 @@ import {type Seen, type ServiceSeen} from './observations.ts';
 
 export interface SettingsSeen {
 	readonly config: DaemonConfig;
-	/** Errors in the settings of the next start. */
+	/** Errors in the settings that the next start would use. */
 	readonly problems: readonly string[];
 	/** The process that holds the run directory; null when there is none. */
 	readonly pid: number | null;
-	/** The PATH in which hekafsd looks for programs. */
+	/** The PATH in which hekafsd searches for programs. */
 	readonly path: string;
 }
 
@@ -26,20 +26,20 @@ interface Process {
 	readonly environment: NodeJS.ProcessEnv;
 }
 
-/** Command lines and environments are not longer on purpose. */
+/** Far above the size of any realistic command line or environment. */
 const MAX_BYTES = 256 * 1024;
 
 const fieldsOf = (bytes: Buffer | undefined): readonly string[] =>
 	(bytes?.toString() ?? '').split('\0').filter(field => field !== '');
 
-/** The hekafsd of a run directory: its pid file, believed only if the process is one. */
+/** Finds the hekafsd of a run directory by its pid file. Returns null if the PID belongs to another program. */
 const runningIn = async (run: string): Promise<Process | null> => {
 	const pid = Number((await readSmall(join(run, 'hekafsd.pid'), 32))?.toString().trim() ?? '');
 	if (!Number.isInteger(pid) || pid <= 1) return null;
 	const words = fieldsOf(await readSmall(`/proc/${pid}/cmdline`, MAX_BYTES));
 	const at = words.findIndex(word => /(^|\/)hekafsd(\.js)?$/.test(word));
 	if (at === -1) return null;
-	// A zombie holds no locks any more, and has no command line.
+	// A zombie has an empty command line, so it does not get this far.
 	const environment = Object.fromEntries(
 		fieldsOf(await readSmall(`/proc/${pid}/environ`, MAX_BYTES)).map(entry => {
 			const [name = '', ...value] = entry.split('=');
@@ -59,7 +59,7 @@ const problemsOf = (): readonly string[] => {
 	}
 };
 
-/** The first configuration that can be read: of the running process, of the files, the defaults. */
+/** Returns the first valid configuration among the running process's, the configuration file's and the defaults. */
 const firstOf = (run: string, running: Process | null): DaemonConfig => {
 	const attempts: ReadonlyArray<() => DaemonConfig> = [
 		...(running === null ? [] : [() => parseDaemonConfig(running.args, running.environment)]),
@@ -76,8 +76,8 @@ const firstOf = (run: string, running: Process | null): DaemonConfig => {
 };
 
 /**
- * The settings of the running hekafsd, else those of the next start.
- * @param run the run directory that was asked for
+ * Reads the settings of the running hekafsd or, if none is running, those that the next start would use.
+ * @param run The run directory that selects the instance.
  */
 export const seeSettings = async (run: string): Promise<SettingsSeen> => {
 	const running = await runningIn(run).catch(() => null);
@@ -89,13 +89,13 @@ export const seeSettings = async (run: string): Promise<SettingsSeen> => {
 	};
 };
 
-/** The number of a process by its name, when there is exactly one. */
+/** Returns the PID of the process with this name; null unless there is exactly one. */
 export const pidOf = async (name: string): Promise<number | null> => {
 	const [first = null, ...more] = await findByName(name);
 	return more.length === 0 ? first : null;
 };
 
-/** Longer than a turn of its loop, including a look that fails. */
+/** Longer than one tick of the control loop, including a failed probe. */
 const REST_MS = 2500;
 /** After this time the last report is used as it is. */
 const SETTLE_LIMIT_MS = 12_000;
@@ -112,7 +112,7 @@ const ask = async (socketPath: string, signal: AbortSignal): Promise<StatusRepor
 		Buffer.from(await queryControl('/v1/status', {socketPath, signal, silenceMs: ANSWER_MS})),
 	);
 	if (read.kind === 'report') return read.report;
-	throw new Error(`hekafsd's status report is not valid: ${read.problem}`);
+	throw new Error(`invalid status report from hekafsd: ${read.problem}`);
 };
 
 const isPassing = ({gate, reasons}: StatusReport): boolean =>
@@ -121,8 +121,8 @@ const stateOf = ({gate, reasons}: StatusReport): string =>
 	JSON.stringify([gate.state, gate.generation, ...reasons.map(({code}) => code)]);
 
 /**
- * Waits for the socket of a hekafsd that has just been started.
- * @param isThere whether its process runs
+ * Fetches a report, waiting for the control socket if hekafsd has only just started.
+ * @param deadline In `performance.now()` milliseconds.
  */
 const first = async (
 	socketPath: string,
@@ -142,8 +142,8 @@ const first = async (
 };
 
 /**
- * While hekafsd notices a fault, its reasons change within seconds: a look fails, the mount is replaced, reads go to the copy. Two equal
- * reports in a row name the cause.
+ * Polls until two consecutive reports are equal. While hekafsd reacts to a fault its reasons change within seconds (a
+ * probe fails, the mount is replaced, reads move to the mirror), so a single report may miss the cause.
  */
 const settled = async (socketPath: string, signal: AbortSignal, isThere: boolean): Promise<StatusReport> => {
 	const deadline = performance.now() + SETTLE_LIMIT_MS;
@@ -158,8 +158,8 @@ const settled = async (socketPath: string, signal: AbortSignal, isThere: boolean
 };
 
 /**
- * Never rejects.
- * @param pid the process that holds the run directory; null when there is none
+ * Determines whether hekafsd responds, and fetches its report. Never rejects.
+ * @param pid The process that holds the run directory; null if there is none.
  */
 export const seeDaemon = async (
 	socketPath: string,
@@ -168,26 +168,26 @@ export const seeDaemon = async (
 ): Promise<DaemonSeen> => {
 	try {
 		const report = await settled(socketPath, signal, pid !== null);
-		return {hekafsd: {kind: 'seen', value: {kind: 'answers'}}, report: {kind: 'seen', value: report}};
+		return {hekafsd: {kind: 'seen', value: {kind: 'running'}}, report: {kind: 'seen', value: report}};
 	} catch (error) {
 		const problem = problemOf(error);
 		const code = errorCodeOf(error);
-		const report: Seen<StatusReport> = {kind: 'unseen', problem: `what hekafsd reports: ${problem}`};
+		const report: Seen<StatusReport> = {kind: 'unseen', problem: `status report of hekafsd: ${problem}`};
 		if (code === 'HEKAFS_TIMEOUT' || (code === 'HEKAFS_NOT_RUNNING' && pid !== null))
 			return {
 				hekafsd: {
 					kind: 'seen',
 					value: {
-						kind: 'silent',
+						kind: 'unresponsive',
 						pid,
-						problem: `hekafsd runs (process ${pid ?? 'unknown'}) but does not answer`,
+						problem: `hekafsd is running (process ${pid ?? 'unknown'}) but does not respond`,
 					},
 				},
 				report,
 			};
 		if (code === 'HEKAFS_NOT_RUNNING')
 			return {
-				hekafsd: {kind: 'seen', value: {kind: 'down', problem: 'hekafsd does not run on this node'}},
+				hekafsd: {kind: 'seen', value: {kind: 'down', problem: 'hekafsd is not running on this node'}},
 				report,
 			};
 		return {hekafsd: {kind: 'unseen', problem}, report};

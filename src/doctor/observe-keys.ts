@@ -13,7 +13,7 @@ const HANDSHAKE_TIMEOUT_MS = 8000;
 /** Limit per node, for names and for the IP addresses of each name. */
 const MAX_ADDRESSES = 4;
 
-/** The doctor writes nothing, but has to accept joins and rotations that a stopped hekafsd has missed. */
+/** The doctor writes no files, but must accept the joins and rotations that a stopped hekafsd has missed. */
 const mergingInMemory = ({key, keyring}: Credentials): Credentials & {keyring: Keyring} => ({
 	key,
 	keyring,
@@ -46,7 +46,7 @@ export const loadKeys = async (state: string): Promise<LoadedKeys> => {
 	}
 };
 
-/** Reduces loaded keys to what may appear in a diagnosis. Pure. */
+/** Summarizes loaded keys without any key material. Pure. */
 export const summarizeKeys = (keys: LoadedKeys, self: NodeUuid | null): KeysSeen => {
 	if (keys.kind !== 'loaded') return keys;
 	const {key, keyring} = keys.credentials;

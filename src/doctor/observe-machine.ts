@@ -1,4 +1,4 @@
-/** Looks at this machine: GlusterFS' programs, /dev/fuse, disks, extended attributes, unused mounts. */
+/** Observes the local machine: GlusterFS programs, /dev/fuse, disks, extended attributes and stale mounts. */
 import {constants} from 'node:fs';
 import {access, open, readFile, realpath, stat} from 'node:fs/promises';
 import {extname, dirname, join} from 'node:path';
@@ -19,7 +19,7 @@ import {
 
 const PROGRAMS = ['glusterd', 'glusterfsd', 'glusterfs', 'gluster'] as const;
 
-/** From the output of `--version`. @returns `10.3`, null when it is something else */
+/** Extracts a version such as `10.3` from the output of `glusterfs --version`; null if there is none. */
 export const parseVersion = (text: string): string | null =>
 	/^glusterfs (\d+(?:\.\d+)+)/m.exec(text)?.[1] ?? null;
 
@@ -31,7 +31,7 @@ const versionOf = async (path: string): Promise<string | null> => {
 	}
 };
 
-/** The version of the program that hekafsd runs. */
+/** Returns the version of the `glusterfs` in PATH; null if it cannot be determined. */
 export const glusterfsVersion = async (): Promise<string | null> => versionOf('glusterfs');
 
 const isExecutable = async (path: string): Promise<boolean> =>
@@ -40,20 +40,26 @@ const isExecutable = async (path: string): Promise<boolean> =>
 		() => false,
 	);
 
-/** @param path the PATH of hekafsd, which looks in the sbin directories, too */
+/** @param path The PATH of hekafsd, which also searches the sbin directories. */
 const programDirectories = async (path: string): Promise<readonly string[]> => {
 	const named = [...path.split(':'), ...SBIN].filter(directory => directory.startsWith('/'));
-	// /sbin is /usr/sbin on most machines.
+	// On most machines /sbin is a symlink to /usr/sbin.
 	return [...new Set(await Promise.all(named.map(async name => realpath(name).catch(() => name))))];
 };
 
-/** @param path the PATH of hekafsd; empty if it has none, as when mount(8) starts it */
+/**
+ * Whether hekafsd would find openssl.
+ * @param path The PATH of hekafsd; empty if it has none, as when mount(8) starts it.
+ */
 export const hasOpenssl = async (path: string): Promise<boolean> => {
 	const directories = await programDirectories(path || DEFAULT_PATH);
 	return (await Promise.all(directories.map(async one => isExecutable(join(one, 'openssl'))))).includes(true);
 };
 
-/** @param path the PATH of hekafsd */
+/**
+ * Finds all installed GlusterFS programs and their versions.
+ * @param path The PATH of hekafsd.
+ */
 export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]> => {
 	const directories = await programDirectories(path);
 	return Promise.all(
@@ -69,7 +75,7 @@ export const seePrograms = async (path: string): Promise<readonly ProgramSeen[]>
 	);
 };
 
-/** /dev/fuse, opened as a filesystem's process does. */
+/** Tests whether /dev/fuse can be opened for reading and writing. */
 export const seeFuse = async (): Promise<Extract<Observations['fuse'], {kind: 'seen'}>['value']> => {
 	try {
 		if (!(await stat('/dev/fuse')).isCharacterDevice()) return 'unusable';
@@ -110,7 +116,7 @@ const filesystemOf = async (directory: string): Promise<Filesystem> => {
 	}
 };
 
-/** Old logs, by device. */
+/** Lists the rotated logs that are on the given device. */
 const spareLogs = async (directory: string, device: string): Promise<readonly string[]> => {
 	const {stdout} = await ask('find', [
 		directory,
@@ -130,8 +136,10 @@ const spareLogs = async (directory: string, device: string): Promise<readonly st
 };
 
 /**
- * One of the filesystems that hekafsd uses.
- * @param what for people
+ * Measures the filesystem that contains one of hekafsd's directories.
+ * @param what The directory's purpose, for messages.
+ * @param log The log directory, which is searched for rotated logs.
+ * @throws Error if stat(1) fails or times out.
  */
 export const seeDisk = async (what: string, directory: string, log: string): Promise<DiskSeen> => {
 	const {path, device, disk} = await filesystemOf(directory);
@@ -140,17 +148,20 @@ export const seeDisk = async (what: string, directory: string, log: string): Pro
 
 const TRY_XATTR = fileURLToPath(new URL(`try-xattr${extname(import.meta.url)}`, import.meta.url));
 
-/** Whether bricks can be created in their directory. */
+/**
+ * Tests whether the brick directory supports the `trusted.*` attributes that GlusterFS needs.
+ * @throws Error if the test is inconclusive.
+ */
 export const seeXattr = async ({brickDir}: DaemonConfig): Promise<XattrSeen> => {
 	const {path, type} = await filesystemOf(brickDir);
 	const {exitCode, stderr} = await ask(process.execPath, [TRY_XATTR, path]);
-	if (exitCode !== 0 && exitCode !== 1) throw new Error(stderr.trim() || `can't try ${path}`);
+	if (exitCode !== 0 && exitCode !== 1) throw new Error(stderr.trim() || `cannot test ${path}`);
 	const isMount = readMountTable().some(mount => mount.mountPoint.toString() === path);
 	const {stdout} = await ask('find', [path, '-mindepth', '1', '-maxdepth', '1', '-print', '-quit']);
 	return {path, trusted: exitCode === 0, type, emptyMount: isMount && path === brickDir && stdout === ''};
 };
 
-/** The process whose command line ends with a mount point, as GlusterFS's does. */
+/** Finds the glusterfs client of a mount, whose last argument is the mount point. */
 const servingProcess = async (mountPoint: string): Promise<number | null> => {
 	for (const pid of await findByName('glusterfs')) {
 		const words = (await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')).split('\0');
@@ -159,15 +170,15 @@ const servingProcess = async (mountPoint: string): Promise<number | null> => {
 	return null;
 };
 
-/** Whether no process serves a mount. Asked through another process, since the mount may hang. */
+/** Whether no process serves a mount. Runs stat(1) in a subprocess, because the mount may hang. */
 const isDead = async (mountPoint: string): Promise<boolean> => {
 	const look = await ask('stat', ['-f', '--', mountPoint]).catch(() => undefined);
 	return look !== undefined && look.exitCode !== 0;
 };
 
 /**
- * Private mounts that are not in use, and overlays whose hekafsd is gone.
- * @param generation number of the private mount in use, 0: none
+ * Finds private mounts that are not in use, and overlays whose hekafsd has exited.
+ * @param generation The number of the private mount in use; 0 for none.
  */
 export const seeLeftovers = async (
 	{run, mountpoint}: DaemonConfig,
@@ -186,7 +197,7 @@ export const seeLeftovers = async (
 	const all = await Promise.all(
 		[...new Set([...ours, ...dead.flat()])].map(async path => ({path, pid: await servingProcess(path)})),
 	);
-	// Since hekafsd was asked it may have made the next mount, whose number is higher; and a repair has mounts of its own.
+	// hekafsd may have mounted a newer generation since it sent its report, and repairs use mounts of their own.
 	const [generations, repairs] = [join(run, 'gen/'), join(run, 'single/')];
 	const isAtWork = (path: string): boolean =>
 		path.startsWith(repairs) ||

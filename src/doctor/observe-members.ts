@@ -1,4 +1,4 @@
-/** Looks at the other members: their names, whether their ports answer, their reports, and whether they reach this node. */
+/** Observes the other members: their ports, status reports and clocks, and whether they can reach this node. */
 import {join} from 'node:path';
 import {askPeer} from '../discovery/peer-http.ts';
 import {parsePeerStatus, PEER_STATUS_ARGUMENTS} from '../discovery/peer-status.ts';
@@ -21,7 +21,7 @@ import {pidOf} from './observe-daemon.ts';
 
 /** glusterd's fixed port. */
 const GLUSTERD_PORT = 24_007;
-/** glusterd answers in 0.1 s, on a busy machine in some seconds. */
+/** glusterd normally answers in 0.1 s, but can take several seconds under load. */
 const GLUSTERD_TIMEOUT_MS = 10_000;
 const ASK_TIMEOUT_MS = 8000;
 /** The other node resolves names and tries ports before it answers. */
@@ -29,16 +29,16 @@ const REACH_TIMEOUT_MS = 20_000;
 
 export interface Membership {
 	readonly glusterd: Seen<ServiceSeen>;
-	/** Undefined while glusterd does not say. */
+	/** Undefined if glusterd did not answer. */
 	readonly members: readonly Member[] | undefined;
 }
 
-/** Asks glusterd. Never rejects. */
+/** Runs `gluster peer status` to get glusterd's state and peers. Never rejects. */
 export const seeGlusterd = async (): Promise<Membership> => {
 	try {
 		const status = parsePeerStatus(await ask('gluster', PEER_STATUS_ARGUMENTS, GLUSTERD_TIMEOUT_MS));
 		if (status.kind === 'members')
-			return {glusterd: {kind: 'seen', value: {kind: 'answers'}}, members: status.members};
+			return {glusterd: {kind: 'seen', value: {kind: 'running'}}, members: status.members};
 		return {glusterd: {kind: 'seen', value: {kind: 'down', problem: status.problem}}, members: undefined};
 	} catch (error) {
 		const problem = problemOf(error);
@@ -48,14 +48,18 @@ export const seeGlusterd = async (): Promise<Membership> => {
 				errorCodeOf(error) === 'HEKAFS_TIMEOUT'
 					? {
 							kind: 'seen',
-							value: {kind: 'silent', pid: await pidOf('glusterd'), problem: 'glusterd does not answer'},
+							value: {
+								kind: 'unresponsive',
+								pid: await pidOf('glusterd'),
+								problem: 'glusterd does not respond',
+							},
 						}
 					: {kind: 'unseen', problem},
 		};
 	}
 };
 
-/** The members in glusterd's files, which can be read while it is down. */
+/** Reads the peers from glusterd's working directory, which also works while glusterd is down. */
 export const membersOnDisk = async (glusterdDirectory: string): Promise<readonly Member[]> => {
 	const {stdout} = await ask('grep', [
 		'-hE',
@@ -75,7 +79,7 @@ export const membersOnDisk = async (glusterdDirectory: string): Promise<readonly
 	return members;
 };
 
-/** All members and config servers, except this node. */
+/** Lists all members and config servers except this node. */
 export const everybody = (
 	members: readonly Member[],
 	set: ServerSet | null,
@@ -91,9 +95,9 @@ export interface MemberQuery {
 	readonly self: NodeUuid | null;
 	readonly set: ServerSet | null;
 	readonly peerPort: number;
-	/** Undefined when this node has none. */
+	/** Undefined if this node has no key. */
 	readonly credentials: Credentials | undefined;
-	/** Ports of this node that others need. */
+	/** The local ports that other nodes must be able to reach. */
 	readonly ownPorts: readonly number[];
 	readonly signal: AbortSignal;
 }
@@ -110,7 +114,7 @@ const askReach = async (
 		const reply = await client.send(uuid, PEER_PATHS.reach, {ports: ownPorts}, REACH_TIMEOUT_MS);
 		const answer = parseReachAnswer(reply);
 		if (answer !== undefined) return {kind: 'seen', value: answer};
-		return unseen(`node ${uuid} answered something else: run the same version of HekaFS on all nodes`);
+		return unseen(`unexpected reply from node ${uuid}: run the same version of HekaFS on all nodes`);
 	} catch (error) {
 		return unseen(problemOf(error));
 	}
@@ -164,11 +168,7 @@ const seeMember = async (
 			: undefined;
 	const answeredAtMs = Date.now();
 	const problem =
-		answer === undefined
-			? http.problem || 'it does not answer'
-			: answer.kind === 'report'
-				? ''
-				: answer.problem;
+		answer === undefined ? http.problem || 'no response' : answer.kind === 'report' ? '' : answer.problem;
 	const report: Seen<StatusReport> =
 		answer?.kind === 'report' ? {kind: 'seen', value: answer.report} : {kind: 'unseen', problem};
 	return {
@@ -198,15 +198,12 @@ const seeMember = async (
 	};
 };
 
-/** Looks at all members in parallel, each with its own deadline. */
+/** Probes all members in parallel, each with its own timeouts. */
 export const seeMembers = async (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
 	asking: MemberQuery,
 ): Promise<readonly MemberSeen[]> => Promise.all(members.map(async member => seeMember(member, asking)));
 
-/** The error for checks that need the members while these are unknown. */
+/** Builds the error for checks that cannot run without the list of members. */
 export const membersUnknown = (): HekafsError =>
-	new HekafsError(
-		'HEKAFS_PROGRAM_FAILED',
-		'the members of the cluster are not known: neither glusterd nor hekafsd tells them',
-	);
+	new HekafsError('HEKAFS_PROGRAM_FAILED', 'neither glusterd nor hekafsd can list them');

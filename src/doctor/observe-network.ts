@@ -1,7 +1,4 @@
-/**
- * Looks at the network from this machine: ports, names, routes, the firewall. Also answers other nodes that ask whether this one reaches
- * them.
- */
+/** Observes ports, names, routes and the firewall from this machine, and serves other nodes' reachability requests. */
 import {connect, isIP} from 'node:net';
 import {HekafsError} from '../errors.ts';
 import {type PeerRequests} from '../http/peer-requests.ts';
@@ -19,11 +16,14 @@ import {ask, problemOf} from './attempt.ts';
 import {type OccupiedPort, type RouteSeen, type WayOut} from './observations.ts';
 import {glusterfsVersion} from './observe-machine.ts';
 
-/** A machine in the same network answers within milliseconds; this is more than two repetitions of a lost packet. */
+/** Long enough for two retransmissions of a lost SYN. */
 const CONNECT_TIMEOUT_MS = 4000;
 const NAME_TIMEOUT_MS = 8000;
 
-/** IP addresses of a name, as this machine's programs resolve it. Never rejects. */
+/**
+ * Resolves a name through NSS, as other programs on this machine do. Never rejects.
+ * @returns The IP addresses; if there are none, `problem` gives the reason.
+ */
 export const resolveName = async (
 	name: string,
 ): Promise<{readonly addresses: readonly string[]; readonly problem: string}> => {
@@ -33,7 +33,7 @@ export const resolveName = async (
 		const addresses = [...new Set(stdout.split('\n').map(line => line.split(/\s/, 1)[0]!))].filter(
 			address => isIP(address) !== 0,
 		);
-		return {addresses, problem: addresses.length === 0 ? 'no such name' : ''};
+		return {addresses, problem: addresses.length === 0 ? 'name not found' : ''};
 	} catch (error) {
 		return {addresses: [], problem: problemOf(error)};
 	}
@@ -56,8 +56,8 @@ const tryPort = async (name: string, ip: string, port: number): Promise<PortSeen
 			resolve({port, result, problem});
 		};
 		const late = (): void =>
-			done('silent', `nothing comes back from ${name}:${port} within ${CONNECT_TIMEOUT_MS / 1000} s`);
-		// This machine itself may be late, so events that have arrived are handled first.
+			done('silent', `no response from ${name}:${port} within ${CONNECT_TIMEOUT_MS / 1000} s`);
+		// The event loop may have stalled, so pending socket events are handled before the timeout.
 		const timer = setTimeout(() => setImmediate(late), CONNECT_TIMEOUT_MS);
 		socket.once('connect', () => done('open', ''));
 		socket.once('error', error => {
@@ -67,8 +67,11 @@ const tryPort = async (name: string, ip: string, port: number): Promise<PortSeen
 	});
 
 /**
- * Tries each port at each of the names. The names are resolved first, so that a slow name service is not taken for a silent port.
- * @returns for each port the first address at which it is open, else the result for the first address. Never rejects
+ * Connects to each port of a node. Names are resolved first, so that slow DNS is not mistaken for a blocked port.
+ * Never rejects.
+ * @param names The names or addresses of one node.
+ * @returns One result per port: `open` if any address accepts the connection, otherwise the result for the first
+ *   address.
  */
 export const tryPorts = async (
 	names: readonly string[],
@@ -84,20 +87,23 @@ export const tryPorts = async (
 						: tryPort(name, ip, port),
 				),
 			);
-			const none: PortSeen = {port, result: 'unresolved', problem: 'it has no address'};
+			const none: PortSeen = {port, result: 'unresolved', problem: 'the node has no address'};
 			return all.find(({result}) => result === 'open') ?? all[0] ?? none;
 		}),
 	);
 };
 
-/** The ports in the output of `ss -Hltn` to which other machines can connect. Pure. */
+/** Extracts the ports that listen on a non-loopback address from the output of `ss -Hltn`. Pure. */
 export const listeningPorts = (text: string): readonly number[] =>
 	text.split('\n').flatMap(line => {
 		const [, address, port] = /^LISTEN\s+\d+\s+\d+\s+(\S+):(\d+)\s/.exec(line) ?? [];
 		return address === undefined || /^(127\.|\[::1\]|\[::ffff:127\.)/.test(address) ? [] : [Number(port)];
 	});
 
-/** The ports at which programs of this machine listen, without regard to a firewall. */
+/**
+ * Lists the TCP ports that listen on a non-loopback address, regardless of any firewall.
+ * @throws Error if ss(8) fails.
+ */
 export const seeListening = async (): Promise<readonly number[]> => {
 	const {exitCode, stdout, stderr} = await ask('ss', ['-Hltn']);
 	if (exitCode !== 0) throw new Error(stderr.trim());
@@ -105,13 +111,14 @@ export const seeListening = async (): Promise<readonly number[]> => {
 };
 
 /**
- * Finds another process on one of this node's ports.
- * @param own Matches the name of the process that should listen. Any user can choose that name, so it counts only for root.
- * @returns One entry; none if the port is free or the expected process listens.
+ * Finds a foreign process that listens on one of this node's ports.
+ * @param expected Matches the name of the process that should listen. Any user can choose that name, so it counts only
+ *   for root.
+ * @returns One entry, or none if the port is free or the expected process listens.
  */
 export const findOccupant = (port: number, own: RegExp): readonly OccupiedPort[] => {
 	const listeners = findListeners(port);
-	// A socket of root without a process was most likely closed during the search.
+	// A socket that root owns but no process holds was probably closed during the search.
 	if (listeners.some(({uid, pid, command}) => uid === 0 && (pid === undefined || own.test(command))))
 		return [];
 	return listeners.slice(0, 1).map(({pid, description}) => ({port, pid, description}));
@@ -119,7 +126,7 @@ export const findOccupant = (port: number, own: RegExp): readonly OccupiedPort[]
 
 const BLOCKING = /^(blackhole|prohibit|unreachable) \S+/;
 
-/** Routes that discard packets for these addresses. */
+/** Finds blackhole, prohibit and unreachable routes that match the nodes' IP addresses. */
 export const blockingRoutes = async (
 	targets: ReadonlyArray<readonly [NodeUuid, string]>,
 ): Promise<readonly RouteSeen[]> => {
@@ -135,16 +142,13 @@ export const blockingRoutes = async (
 	return found.flat();
 };
 
-/** From `ip -o route get ADDRESS`. @returns undefined when it names no interface and address. Pure. */
+/** Parses the output of `ip -o route get ADDRESS`; undefined if it has no device or source address. */
 const parseWay = (text: string): WayOut | undefined => {
 	const [, device, address] = /\bdev (\S+)(?: .*)? src (\S+)/.exec(text) ?? [];
 	return device === undefined || address === undefined ? undefined : {device, address};
 };
 
-/**
- * The way to the first of these addresses that has one.
- * @returns null when none has
- */
+/** Returns the route to the first routable address; null if there is none. */
 export const wayTo = async (addresses: readonly string[]): Promise<WayOut | null> => {
 	for (const address of addresses) {
 		const {exitCode, stdout} = await ask('ip', ['-o', 'route', 'get', address]);
@@ -154,7 +158,7 @@ export const wayTo = async (addresses: readonly string[]): Promise<WayOut | null
 	return null;
 };
 
-/** The output of a firewall's program; undefined when it is missing or does not answer. */
+/** Returns a command's output; undefined if the command is missing, fails or times out. */
 const outputOf = async (program: string, args: readonly string[]): Promise<string | undefined> => {
 	try {
 		const {exitCode, stdout} = await ask(program, args);
@@ -164,7 +168,7 @@ const outputOf = async (program: string, args: readonly string[]): Promise<strin
 	}
 };
 
-/** The chains for incoming packets, from `nft list chains`: `inet filter input`. Pure. */
+/** Extracts the input chains, such as `inet filter input`, from the output of `nft list chains`. Pure. */
 export const inputChains = (text: string): readonly string[] => {
 	const found: string[] = [];
 	let table = '';
@@ -177,7 +181,7 @@ export const inputChains = (text: string): readonly string[] => {
 	return found;
 };
 
-/** The firewall of this machine. Never rejects. */
+/** Detects the active firewall. Never rejects. */
 export const seeFirewall = async (): Promise<Firewall> => {
 	const [firewalld, ufw, nft, iptables] = await Promise.all([
 		outputOf('firewall-cmd', ['--state']),
@@ -193,23 +197,26 @@ export const seeFirewall = async (): Promise<Firewall> => {
 	return {kind: 'none', chains: []};
 };
 
-/** Of the node that asks. */
+/** How many addresses of the requesting node are tried. */
 const MAX_ADDRESSES = 4;
-/** No more names are resolved for one question. */
+/** How many member names are resolved per request. */
 const MAX_NAMES = 32;
 
 interface KnownMembers {
 	members(): readonly Member[];
-	/** Where a node may be reached, best first. */
+	/** Returns a node's addresses in order of preference. */
 	addressesOf(node: NodeUuid): readonly string[];
 }
 
-/** Answers another node's question whether this one reaches it: connects to ports of that node, and of no other. */
+/**
+ * Serves a reachability request. Connects only to known addresses of the requesting node, so it cannot be used to scan
+ * other hosts.
+ */
 const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Promise<ReachAnswer> => {
 	const addresses = known.addressesOf(from);
 	if (addresses.length === 0)
-		throw new HekafsError('HEKAFS_REFUSED', `this node knows no member ${from}`, {
-			remedy: 'See with: gluster pool list',
+		throw new HekafsError('HEKAFS_REFUSED', `${from} is not a known member on this node`, {
+			remedy: 'List the peers with `gluster pool list`.',
 		});
 	const [seen, glusterfs, firewall, resolved] = await Promise.all([
 		tryPorts(addresses.slice(0, MAX_ADDRESSES), ports),
@@ -234,7 +241,7 @@ const answerReach = async ({from, ports}: ReachRequest, known: KnownMembers): Pr
 	};
 };
 
-/** Adds this answer to those of heal/. */
+/** Adds the `reach` handler to the peer request handlers. */
 export const withReach = (peers: Omit<PeerRequests, 'reach'>, known: KnownMembers): PeerRequests => ({
 	locks: async (request, context) => peers.locks(request, context),
 	announce: async (request, context) => peers.announce(request, context),

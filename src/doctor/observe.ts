@@ -1,4 +1,4 @@
-/** Makes all looks of the doctor, most of them in parallel, and collects the results. */
+/** Runs all of the doctor's probes, mostly in parallel, and collects the results. */
 import {networkInterfaces, hostname} from 'node:os';
 import {join} from 'node:path';
 import {readRequestLimits} from '../fuse/request-limits.ts';
@@ -31,9 +31,9 @@ import {
 	wayTo,
 } from './observe-network.ts';
 
-/** For a look that starts several programs. */
+/** Timeout of one probe, which may run several commands. */
 const LOOK_MS = 20_000;
-/** For all members together. */
+/** Timeout for probing all members. */
 const MEMBERS_MS = 40_000;
 
 const ownInterfaces = () =>
@@ -57,7 +57,7 @@ const ownUuid = async ({glusterdDir, state}: DaemonConfig): Promise<NodeUuid | n
 	try {
 		known = readNodeUuid(glusterdDir);
 	} catch {
-		// A damaged file is no reason to end the examination.
+		// A damaged file must not abort the diagnosis.
 	}
 	const stored =
 		known ?? (await readSmall(join(state, 'node-uuid'), 64).catch(() => undefined))?.toString().trim();
@@ -74,10 +74,10 @@ const seeNames = async (
 		),
 	);
 
-/** The filesystems of hekafsd's directories, each once. */
+/** Measures the filesystems of hekafsd's directories, once per device. */
 const seeDisks = async ({state, brickDir, log, run}: DaemonConfig): Promise<Observations['disks']> => {
 	const places: ReadonlyArray<readonly [what: string, directory: string]> = [
-		['state and copy', state],
+		['state and mirror', state],
 		['bricks', brickDir],
 		['logs', log],
 		['run directory', run],
@@ -94,7 +94,7 @@ const seeDisks = async ({state, brickDir, log, run}: DaemonConfig): Promise<Obse
 	);
 };
 
-/** The services that systemd knows here, where it runs. */
+/** Lists which of hekafsd and glusterd have a systemd unit. */
 const seeUnits = async (): Promise<readonly string[]> => {
 	const known = await Promise.all(
 		['hekafsd', 'glusterd'].map(async unit => {
@@ -105,7 +105,7 @@ const seeUnits = async (): Promise<readonly string[]> => {
 	return known.flat();
 };
 
-/** Each node with all names in use for it. Mounts use the names in the server set, also for this node's own brick. */
+/** Lists every name in use for each node. Mounts use the names in the server set, even for this node's own brick. */
 const namesInUse = (
 	members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>,
 	set: ServerSet | null,
@@ -117,7 +117,7 @@ const namesInUse = (
 	}));
 };
 
-/** The members, from the first source that answers: glusterd, hekafsd, glusterd's files. */
+/** Lists the members from the first available source: glusterd, hekafsd, or glusterd's files. */
 const knownMembers = async (
 	{members}: Membership,
 	{report}: DaemonSeen,
@@ -135,7 +135,7 @@ export interface CollectOptions {
 	readonly signal: AbortSignal;
 }
 
-/** Never rejects because of what it finds, and ends within a minute and a half, whatever hangs. */
+/** Collects all observations. Failed probes become part of the result. Finishes within 90 s even if probes hang. */
 export const collect = async ({
 	run,
 	runIsDefault,
@@ -144,7 +144,7 @@ export const collect = async ({
 }: CollectOptions): Promise<Observations> => {
 	const {config, problems, pid, path} = await seeSettings(run);
 	const isGluster = config.backend.kind === 'gluster';
-	const state = await attempt('the state file', LOOK_MS, async () => seeState(config.state));
+	const state = await attempt('state file', LOOK_MS, async () => seeState(config.state));
 	const [uuid, fuse, daemon, membership, disks, programs, xattr, firewall, units, listening] =
 		await Promise.all([
 			ownUuid(config),
@@ -152,17 +152,17 @@ export const collect = async ({
 			seeDaemon(socketPath, pid, signal),
 			seeGlusterd(),
 			seeDisks(config),
-			attempt('the programs', LOOK_MS, async () => seePrograms(path)),
+			attempt('GlusterFS programs', LOOK_MS, async () => seePrograms(path)),
 			attempt('extended attributes', LOOK_MS, async () => seeXattr(config)),
 			seeFirewall(),
 			seeUnits(),
-			attempt('ports that are listened at', LOOK_MS, seeListening),
+			attempt('listening ports', LOOK_MS, seeListening),
 		]);
-	const keys = await attempt('the key and the keyring', LOOK_MS, async () => loadKeys(config.state));
+	const keys = await attempt('key and keyring', LOOK_MS, async () => loadKeys(config.state));
 	const credentials =
 		keys.kind === 'seen' && keys.value.kind === 'loaded' ? keys.value.credentials : undefined;
 	const set = ownSet({report: daemon.report, state});
-	const others = await attempt('the members', LOOK_MS, async () => {
+	const others = await attempt('members', LOOK_MS, async () => {
 		const all = everybody(await knownMembers(membership, daemon, config), set, uuid);
 		if (all.length === 0 && membership.members === undefined) throw membersUnknown();
 		return all;
@@ -175,7 +175,7 @@ export const collect = async ({
 		seeNames(list, config.address ?? hostname()),
 		others.kind === 'unseen'
 			? others
-			: attempt('the members', MEMBERS_MS, async () =>
+			: attempt('members', MEMBERS_MS, async () =>
 					seeMembers(list, {
 						self: uuid,
 						set,
@@ -190,9 +190,9 @@ export const collect = async ({
 		attempt('mounts', LOOK_MS, async () => {
 			if (daemon.report.kind === 'unseen') throw new Error(daemon.report.problem);
 			const {state: gate, generation} = daemon.report.value.gate;
-			if (gate === 'switching') throw new Error('hekafsd exchanges its mount just now');
-			// Without a mount, it tries again and again, with a new one each time.
-			if (generation === 0) throw new Error('hekafsd has nothing mounted yet');
+			if (gate === 'switching') throw new Error('hekafsd is switching to a new mount');
+			// Until a mount succeeds, hekafsd retries with a new generation each time.
+			if (generation === 0) throw new Error('hekafsd has not mounted the volume yet');
 			return seeLeftovers(config, generation);
 		}),
 	]);
@@ -215,7 +215,7 @@ export const collect = async ({
 		},
 		settings: problems,
 		fuse,
-		requestLimits: await attempt('the limits of FUSE requests', LOOK_MS, async () =>
+		requestLimits: await attempt('FUSE request timeouts', LOOK_MS, async () =>
 			Promise.resolve(readRequestLimits()),
 		),
 		hekafsd: daemon.hekafsd,
@@ -233,14 +233,14 @@ export const collect = async ({
 		names,
 		routes: await attempt('routes', LOOK_MS, async () => blockingRoutes(targets)),
 		listening,
-		occupiedPorts: await attempt('the processes on the ports', LOOK_MS, async () =>
+		occupiedPorts: await attempt('port owners', LOOK_MS, async () =>
 			Promise.resolve([
 				...findOccupant(config.listen.port, /^hekafsd/),
 				...(ownBrick == null ? [] : findOccupant(ownBrick.port, /^glusterfsd$/)),
 			]),
 		),
-		wayOut: await attempt('the way out', LOOK_MS, async () => {
-			if (targets.length === 0) throw new Error('no member has an address here');
+		wayOut: await attempt('outbound route', LOOK_MS, async () => {
+			if (targets.length === 0) throw new Error('no member name resolves on this node');
 			return wayTo(targets.map(([, address]) => address));
 		}),
 		members,

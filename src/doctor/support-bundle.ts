@@ -1,4 +1,7 @@
-/** Collects the content of a support bundle. Each piece is masked, and limited in size and time. No file of the tree is opened. */
+/**
+ * Collects the contents of a support bundle. Each entry is redacted and limited in size and time. Users' files are
+ * never opened.
+ */
 import {join} from 'node:path';
 import {maskJson, maskLine, maskLog, maskPlugins, maskSecrets, type MaskOptions} from './mask.ts';
 import {toJsonText} from '../http/answers.ts';
@@ -8,19 +11,19 @@ import {type DaemonConfig, readSettings, settingsText} from '../settings/config.
 import {VERSION} from '../version.ts';
 import {ask, problemOf, readSmall} from './attempt.ts';
 
-/** Of each log, only the end. */
+/** Only this much of the end of each log is included. */
 const LOG_BYTES = 256 * 1024;
 const FILE_BYTES = 64 * 1024;
 const LOG_TIMEOUT_MS = 15_000;
 const DMESG_LINES = 300;
 
 export interface BundleEntry {
-	/** Inside the archive, without its directory. */
+	/** The path in the archive, relative to its top-level directory. */
 	readonly name: string;
 	readonly text: string;
 }
 
-/** Something that was left out, with the reason. */
+/** An item that is not in the bundle, and the reason. */
 export interface LeftOut {
 	readonly what: string;
 	readonly why: string;
@@ -31,37 +34,38 @@ export interface Bundle {
 	readonly leftOut: readonly LeftOut[];
 }
 
-/** Files that are never read. */
+/** Data that is never included. */
 export const NEVER: readonly LeftOut[] = [
 	{
-		what: 'the files of the tree, their copies, versions and old bricks',
-		why: 'they hold the configuration itself',
+		what: 'stored files, including the mirror, history and retired bricks',
+		why: 'they contain the configuration data',
 	},
-	{what: 'the journal', why: 'it names users and paths'},
+	{what: 'the journal', why: 'it contains user names and paths'},
 	{what: 'the private key of this node', why: 'it gives access to all files of the cluster'},
-	{what: 'the environment and command lines of processes', why: 'they may hold passwords'},
-	{what: 'comments and unknown lines of the configuration file', why: 'they may hold anything'},
+	{what: 'the environment and command lines of processes', why: 'they may contain passwords'},
+	{what: 'comments and unknown lines of the configuration file', why: 'they may contain secrets'},
 	{
-		what: 'names of the tree in logs, and what follows them in the line',
-		why: 'names of tenants are nobody else’s business',
+		what: 'file names in logs, and the rest of those lines',
+		why: 'they may identify tenants',
 	},
-	{what: 'what validators and hooks look at and say', why: 'it names files, and may quote them'},
+	{what: 'patterns and output of validators and hooks', why: 'they may contain file names and contents'},
 ];
 
 export interface BundleSource {
 	readonly config: DaemonConfig;
-	/** Null: unknown. */
+	/** Null if unknown. */
 	readonly state: NodeState | null;
-	/** Number of the private mount in use, 0: none. */
+	/** The number of the private mount in use; 0 for none. */
 	readonly generation: number;
 }
 
-/** One piece of text; undefined when there is none. It may fail. */
+/** Produces one bundle entry. `text` may reject, or resolve to undefined if there is no data. */
 interface Piece {
 	readonly name: string;
 	readonly text: () => Promise<string | undefined>;
 }
 
+/** Determines which paths are safe to show for this node's directories. */
 export const maskOptions = ({config, state}: BundleSource): MaskOptions => {
 	const {mountpoint, run, log, brickDir, glusterdDir, state: stateDir} = config;
 	const {backend} = config;
@@ -97,8 +101,8 @@ const settings = async (): Promise<string> => {
 	try {
 		return await Promise.resolve(settingsText(readSettings([], process.env).settings));
 	} catch (error) {
-		// The error may quote a password that is in the wrong place.
-		return problemOf(error).replaceAll(/'[^']*'/g, '‹value›');
+		// The error may quote a misplaced password.
+		return problemOf(error).replaceAll(/'[^']*'/g, '\u2039value\u203A');
 	}
 };
 
@@ -116,7 +120,10 @@ const versions = async (path: string): Promise<string> => {
 	);
 };
 
-/** Mount points and types. The options of foreign filesystems may hold user names, so they are left out. */
+/**
+ * Lists mount points and types. Options and sources of foreign filesystems are omitted, because they may contain user
+ * names.
+ */
 const mounts = async (): Promise<string> => {
 	const table = (await readSmall('/proc/self/mountinfo', 4 * LOG_BYTES))?.toString() ?? '';
 	return table
@@ -130,7 +137,7 @@ const mounts = async (): Promise<string> => {
 		.join('\n');
 };
 
-/** The record and the markers, from the brick if there is one, else through the private mount. */
+/** Reads the set record and the markers from the local brick or, without one, through the private mount. */
 const machinery = ({config, state, generation}: BundleSource): readonly Piece[] => {
 	const root =
 		state?.brick?.directory ?? (generation === 0 ? undefined : join(config.run, 'gen', String(generation)));
@@ -209,8 +216,9 @@ const volfiles = ({config}: BundleSource): readonly Piece[] => [
 ];
 
 /**
- * @param diagnosis of the doctor, ready for JSON
- * @param status the report of hekafsd; null when there is none
+ * Collects and redacts all entries. An entry that cannot be read is listed in `leftOut`.
+ * @param diagnosis The output of `doctor --json`, as an object.
+ * @param status The status report of hekafsd; null if there is none.
  */
 export const gather = async (
 	source: BundleSource,
@@ -269,9 +277,9 @@ export const gather = async (
 		pieces.map(async ({name, text}): Promise<readonly BundleEntry[]> => {
 			try {
 				const read = await text();
-				// Masks everything once more, in case a piece was not masked.
+				// Redact again, in case a collector did not.
 				if (read !== undefined) return [{name, text: plain(read)}];
-				leftOut.push({what: name, why: 'there is none'});
+				leftOut.push({what: name, why: 'not present'});
 			} catch (error) {
 				leftOut.push({what: name, why: plain(problemOf(error))});
 			}

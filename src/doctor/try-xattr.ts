@@ -1,4 +1,7 @@
-/** Tries whether a directory takes trusted extended attributes. A program of its own, since a disk that hangs would hold it up. */
+/**
+ * Tests whether a directory supports `trusted.*` attributes. Runs as a separate process, because a hung disk would
+ * block it.
+ */
 import {ERRNO, errnoName} from '../posix/errno.ts';
 import {cstring} from '../posix/libc.ts';
 import {removexattr, setxattr} from '../posix/xattr.ts';
@@ -6,7 +9,7 @@ import {removexattr, setxattr} from '../posix/xattr.ts';
 const NAME = cstring('trusted.hekafs.doctor');
 const directory = cstring(process.argv[2] ?? '');
 
-// 0: yes, 1: no, 2: unknown.
+// Exit code 0: supported; 1: not supported; 2: unknown.
 const result = setxattr(directory, NAME, Buffer.from('1'));
 if (result >= 0) removexattr(directory, NAME);
 else {

@@ -32,14 +32,14 @@ const marker = {
 	port: 24_100,
 	since: 1 as Epoch,
 } as const;
-test('a healthy cluster: nothing is found, every check was made', t => {
+test('passes every check on a healthy cluster', t => {
 	const {findings, unchecked, passed, result} = diagnose(HEALTHY);
 	t.deepEqual([findings, unchecked], [[], []]);
 	t.deepEqual(passed, Object.keys(CHECKS));
 	t.is(result, 'healthy');
 });
 
-test('what could not be seen is said, and never passes', t => {
+test('reports failed probes as unchecked, never as passed', t => {
 	const gone = unseen('no answer');
 	const {findings, unchecked, passed, result} = diagnose({
 		...HEALTHY,
@@ -56,10 +56,7 @@ test('what could not be seen is said, and never passes', t => {
 	});
 	t.deepEqual(findings, []);
 	t.is(result, 'incomplete');
-	t.deepEqual(
-		passed,
-		['settings', 'keys', 'names', 'clocks', 'versions'].filter(check => passed.includes(check as never)),
-	);
+	t.deepEqual(passed, ['settings', 'keys', 'names']);
 	for (const check of [
 		'fuse',
 		'disk',
@@ -75,7 +72,7 @@ test('what could not be seen is said, and never passes', t => {
 		t.is(unchecked.filter(one => one.check === check).length, 1, check);
 });
 
-test("the kernel's limits for FUSE requests: what each means, and the command that lifts them", t => {
+test('explains the FUSE request timeouts and how to disable them', t => {
 	const found = only({requestLimits: seen({defaultS: 15, maxS: 0})});
 	t.is(found.code, 'fuse-time-limit');
 	t.regex(found.text, /^fs\.fuse\.default_request_timeout = 15: .*private GlusterFS mount/);
@@ -91,7 +88,7 @@ test("the kernel's limits for FUSE requests: what each means, and the command th
 	t.notRegex(`${local.text}${local.remedy.command}`, /GlusterFS|remount/);
 });
 
-test('settings: the line that is wrong is made a comment; what is no line of a file has no such command', t => {
+test('comments out an invalid line of the configuration file, but not other invalid settings', t => {
 	const {code, subject, remedy} = only({settings: ["/etc/my conf:3: unknown key 'x'"]});
 	t.deepEqual([code, subject], ['config-invalid', '/etc/my conf:3']);
 	t.is(remedy.command, "sed -i '3s/^/# /' '/etc/my conf' && hekafsd --check-config");
@@ -99,12 +96,12 @@ test('settings: the line that is wrong is made a comment; what is no line of a f
 	t.deepEqual(codes({state: unseen('/var/lib/hekafs/state.json: it is not JSON')}), ['state-invalid']);
 });
 
-test('/dev/fuse', t => {
+test('recreates a missing or unusable /dev/fuse', t => {
 	t.regex(only({fuse: seen('missing')}).remedy.command!, /modprobe -q fuse; \[ -c \/dev\/fuse \] \|\| mknod/);
 	t.regex(only({fuse: seen('unusable')}).remedy.command!, /rm -f \/dev\/fuse/);
 });
 
-test('disks: by share, of small ones more, of large ones less; spare logs are what can go', t => {
+test('scales the free-space threshold with the disk size, and offers to delete rotated logs', t => {
 	const disk = (changes: Partial<typeof DISK>) => ({disks: [seen({...DISK, ...changes})]});
 	t.deepEqual(codes(disk({freeBytes: 3e8})), ['disk-full']);
 	t.deepEqual(codes(disk({totalBytes: 1e13, freeBytes: 2e9})), []);
@@ -116,10 +113,10 @@ test('disks: by share, of small ones more, of large ones less; spare logs are wh
 		"rm -f -- '/var/log/it'\\''s.log.1'",
 	);
 	t.regex(only(disk({freeInodes: 10})).remedy.command!, /--inodes/);
-	t.deepEqual(codes(disk({freeInodes: 0, totalInodes: 0})), [], 'a filesystem that counts none');
+	t.deepEqual(codes(disk({freeInodes: 0, totalInodes: 0})), [], 'the filesystem does not count inodes');
 });
 
-test('programs: missing, hidden by another, untested', t => {
+test('reports missing, shadowed and untested GlusterFS programs', t => {
 	const program = (...files: ReadonlyArray<readonly [string, string | null]>) => ({
 		programs: seen([{name: 'glusterfsd', files: files.map(([path, version]) => ({path, version}))}]),
 	});
@@ -133,10 +130,10 @@ test('programs: missing, hidden by another, untested', t => {
 	t.is(diagnose({...HEALTHY, ...program(['/usr/sbin/glusterfs', '9.2'])}).result, 'warnings');
 });
 
-test('services: down, and silent', t => {
+test('starts a stopped daemon, and kills an unresponsive one first', t => {
 	t.is(only({glusterd: seen({kind: 'down', problem: 'x'})}).remedy.command, 'glusterd');
 	t.is(
-		only({glusterd: seen({kind: 'silent', pid: 7, problem: 'x'})}).remedy.command,
+		only({glusterd: seen({kind: 'unresponsive', pid: 7, problem: 'x'})}).remedy.command,
 		'kill -KILL 7; glusterd',
 	);
 	t.is(startGlusterd({...HEALTHY.self, units: ['hekafsd', 'glusterd']}), 'systemctl restart glusterd');
@@ -155,18 +152,18 @@ test('services: down, and silent', t => {
 		[9, 'kill -KILL 9; hekafsd --daemonize'],
 		[null, 'hekafsd --daemonize'],
 	] as const)
-		t.is(only({hekafsd: seen({kind: 'silent', pid, problem: 'x'})}).remedy.command, command);
+		t.is(only({hekafsd: seen({kind: 'unresponsive', pid, problem: 'x'})}).remedy.command, command);
 	const own = {...HEALTHY.self, runIsDefault: false};
-	t.is(only({self: own, hekafsd: seen({kind: 'silent', pid: 9, problem: 'x'})}).remedy.command, null);
+	t.is(only({self: own, hekafsd: seen({kind: 'unresponsive', pid: 9, problem: 'x'})}).remedy.command, null);
 });
 
-test('bricks need trusted xattrs; a mount that is in the way and empty can go', t => {
+test('reports missing xattr support, and unmounts only an empty filesystem', t => {
 	const xattr = {path: '/b', trusted: false, type: 'ramfs', emptyMount: true};
 	t.is(only({xattr: seen(xattr)}).remedy.command, 'umount /b');
 	t.is(only({xattr: seen({...xattr, emptyMount: false})}).remedy.command, null);
 });
 
-test('leftover mounts', t => {
+test('unmounts a stale mount and kills its process', t => {
 	t.is(
 		only({leftovers: seen([{path: '/run/hekafs/gen/9', pid: null}])}).remedy.command,
 		'umount -l /run/hekafs/gen/9',
@@ -174,7 +171,7 @@ test('leftover mounts', t => {
 	t.is(only({leftovers: seen([{path: '/m', pid: 12}])}).remedy.command, 'umount -l /m; kill 12');
 });
 
-test('names: the address that another node knows; else the words only', t => {
+test('adds an unresolved name to /etc/hosts only if its address is known', t => {
 	const gone = {addresses: [], problem: 'no such name'};
 	t.is(
 		only({names: [{name: 'gamma', node: NODE_C, ...gone}]}).remedy.command,
@@ -188,7 +185,7 @@ test('names: the address that another node knows; else the words only', t => {
 	t.is(
 		only({names, wayOut: seen({device: 'eth1', address: '10.9.0.1'})}).remedy.command,
 		"echo '10.9.0.1 alpha' >> /etc/hosts",
-		'the address on the way to the members',
+		'the source address of the route to the members',
 	);
 	t.deepEqual(diagnose({...HEALTHY, names: [{...names[0]!, name: 'unused'}]}).findings, []);
 	t.is(only({names: [{name: 'beta', node: NODE_B, ...gone}]}).remedy.command, null);
@@ -202,7 +199,7 @@ test('names: the address that another node knows; else the words only', t => {
 	);
 });
 
-test('a node that is gone is one finding, whatever follows from it', t => {
+test('reports an unreachable node once, without its consequences', t => {
 	const away = {report: unseen('x'), clock: unseen('x'), reach: unseen('x')};
 	const reasons = [
 		reasonFor.tooFewServers(SET, new Set([NODE_A])),
@@ -224,10 +221,10 @@ test('a node that is gone is one finding, whatever follows from it', t => {
 		[['route-blocked', 'ip route del blackhole 10.0.0.2']],
 	);
 	t.true(unchecked.some(({check}) => check === 'ports'));
-	t.deepEqual(codes(lost), ['no-quorum', 'server-down'], 'nothing explains them');
+	t.deepEqual(codes(lost), ['no-quorum', 'server-down'], 'no root cause was found');
 });
 
-test('a member that answers with something else is said', t => {
+test('marks checks as incomplete if a member sends an invalid reply', t => {
 	const {unchecked} = diagnose({
 		...HEALTHY,
 		members: seen([{...BETA, report: unseen('not a report'), clock: unseen('x'), reach: unseen('y')}]),
@@ -235,7 +232,7 @@ test('a member that answers with something else is said', t => {
 	t.deepEqual(unchecked.map(({check}) => check).sort(), ['agreement', 'clocks', 'ports']);
 });
 
-test('clocks: more than 10 s, beyond what the measurement can tell; of three the one that stands alone', t => {
+test('reports clock skew above 10 s plus the measurement error, and identifies the outlier', t => {
 	const clock = (member: typeof BETA, aheadMs: number, uncertaintyMs = 5) => ({
 		...member,
 		clock: seen({aheadMs, uncertaintyMs}),
@@ -244,7 +241,7 @@ test('clocks: more than 10 s, beyond what the measurement can tell; of three the
 	t.deepEqual(codes({members: seen([clock(BETA, -11_000, 1500), GAMMA])}), []);
 	const wrong = only({members: seen([clock(BETA, -3600_000), GAMMA])});
 	t.deepEqual([wrong.subject, wrong.remedy.on], [NODE_B, 'beta']);
-	t.regex(wrong.text, /3600 s behind of most others/);
+	t.regex(wrong.text, /3600 s behind most others/);
 	t.regex(wrong.remedy.command!, /http:\/\/gamma:8080.*\[ -n "\$t" \] && date -s "\$t"$/);
 	const here = only({members: seen([clock(BETA, 20_000), clock(GAMMA, 20_100)])});
 	t.deepEqual([here.subject, here.remedy.on], [NODE_A, null]);
@@ -252,11 +249,11 @@ test('clocks: more than 10 s, beyond what the measurement can tell; of three the
 	for (const aheadMs of [20_000, -20_000]) {
 		const two = only({members: seen([clock(BETA, aheadMs)])});
 		t.regex(two.text, /this node and of beta .* are up to 20 s apart/);
-		t.is(two.remedy.command, null, 'nobody can tell which is wrong');
+		t.is(two.remedy.command, null, 'the wrong clock cannot be identified');
 	}
 });
 
-test('versions', t => {
+test('reports differing versions unless they were tested together', t => {
 	const having = (glusterfs: string) => ({members: seen([{...BETA, reach: seen({...REACH, glusterfs})}])});
 	t.deepEqual(codes(having('11.1')), [], 'tested together');
 	t.deepEqual(
@@ -269,7 +266,7 @@ test('versions', t => {
 	t.is(only({members: seen([newer])}).code, 'hekafs-differs');
 });
 
-test('markers: the command writes what is missing, takes away what is foreign', t => {
+test('rewrites missing markers and removes foreign ones', t => {
 	const missing = only(saying(reasonFor.markerMissing(SET.servers[1]!, SET)));
 	t.deepEqual([missing.code, missing.subject, missing.remedy.on], ['marker-missing', NODE_B, null]);
 	const json = /echo '(.+)' >/.exec(missing.remedy.command!)?.[1] ?? '';
@@ -287,7 +284,7 @@ test('markers: the command writes what is missing, takes away what is foreign', 
 		t.notThrows(() => execFileSync('bash', ['-n'], {input: remedy.command!}));
 });
 
-test('what two nodes say alike is one finding; what concerns the node that says it names that node', t => {
+test('merges identical reasons, and names the node for node-local reasons', t => {
 	const reason = reasonFor.markerMissing(SET.servers[1]!, SET);
 	const both = {...saying(reason), members: seen([{...BETA, report: seen(reportOf({}, reason))}])};
 	t.is(only(both).code, 'marker-missing');
@@ -304,7 +301,7 @@ test('what two nodes say alike is one finding; what concerns the node that says 
 	t.regex(brick.text, /^on beta: /);
 });
 
-test('epochs that differ are found on the node that is behind', t => {
+test('attributes differing epochs to the node that is behind', t => {
 	const newer = makeServerSet(FILESYSTEM, 2 as Epoch, SET.servers);
 	const beta = (set: typeof SET | null) => ({members: seen([{...BETA, report: seen(reportOf({set}))}])});
 	const here = only(beta(newer));
@@ -314,7 +311,7 @@ test('epochs that differ are found on the node that is behind', t => {
 	t.deepEqual(codes({...beta(SET), report: seen(reportOf({set: null}))}), []);
 });
 
-test('every other reason has a remedy of its own; those that pass are said', t => {
+test('gives each status reason a remedy, and marks transient states as incomplete', t => {
 	const commands = (reason: Reason): string | null => only(saying(reason)).remedy.command;
 	t.is(commands(reasonFor.noFilesystem()), 'hfs_config serve');
 	t.regex(only(saying(reasonFor.noMembers())).remedy.text, /gluster peer probe/);
@@ -334,7 +331,7 @@ test('every other reason has a remedy of its own; those that pass are said', t =
 	t.deepEqual([findings.length, unchecked.length, result], [0, 1, 'incomplete']);
 });
 
-test('a local directory: what concerns GlusterFS is not looked for', t => {
+test('skips the GlusterFS checks with a local backend', t => {
 	const self = {...HEALTHY.self, backend: 'local'} as const;
 	const {findings, unchecked, passed} = diagnose({
 		...HEALTHY,
@@ -347,7 +344,7 @@ test('a local directory: what concerns GlusterFS is not looked for', t => {
 	t.deepEqual(passed, ['settings', 'keys', 'fuse', 'disk', 'hekafsd', 'agreement']);
 });
 
-test('the catalogue: causes stand before what they cause; words come back from a shell as they were', t => {
+test('orders causes before consequences, and quotes shell arguments losslessly', t => {
 	t.is(new Set(FINDING_CODES).size, FINDING_CODES.length);
 	for (const code of FINDING_CODES)
 		t.true(CATALOGUE[code].why.length > 10 && CATALOGUE[code].check in CHECKS, code);

@@ -1,4 +1,4 @@
-/** The doctor's judgement of other nodes: who blocks ports and how the command that opens them reads; a node that reaches few others or none. */
+/** Findings about other nodes: blocked ports, firewall commands, replaced machines and network partitions. */
 import {execFileSync} from 'node:child_process';
 import test from 'ava';
 import {openPort, printJoin} from '../../../src/doctor/commands.ts';
@@ -20,7 +20,7 @@ import {
 } from '../../support/doctor-seen.ts';
 import {FILESYSTEM, NODE_A, NODE_B, NODE_C, SET} from '../../support/http-node.ts';
 
-test('ports from here: blocked ones name the firewall of that node', t => {
+test('opens a blocked remote port in the firewall of that node', t => {
 	const {code, subject, remedy} = only({members: seen([{...BETA, brick: at('silent', 24_100)}, GAMMA])});
 	t.deepEqual([code, subject, remedy.on], ['port-blocked', `${NODE_B}:24100`, 'beta']);
 	t.is(remedy.command, 'nft insert rule inet filter input tcp dport 24100 accept');
@@ -39,12 +39,12 @@ test('ports from here: blocked ones name the firewall of that node', t => {
 	]);
 });
 
-test('a port that refuses connections, of a node whose brick is up, is behind a firewall that rejects', t => {
+test('blames a firewall if a node refuses connections while its brick is up', t => {
 	const away = {report: unseen('x'), clock: unseen('x'), reach: unseen('x')};
 	const http = only({members: seen([{...BETA, ...away, http: at('refused', 8080)}, GAMMA])});
 	t.deepEqual([http.code, http.subject], ['port-blocked', `${NODE_B}:8080`]);
 	t.deepEqual([http.remedy.on, http.remedy.command], ['beta', 'hfs_config doctor']);
-	t.notRegex(http.text, /does not run/);
+	t.notRegex(http.text, /is not running/);
 	// Rejected, too, but the mount still has its connection.
 	const both = {...BETA, ...away, http: at('refused', 8080), brick: at('refused', 24_100)};
 	t.is(only({members: seen([both, GAMMA])}).code, 'port-blocked');
@@ -53,7 +53,7 @@ test('a port that refuses connections, of a node whose brick is up, is behind a 
 	t.is(brick.remedy.command, 'nft insert rule inet filter input tcp dport 24100 accept');
 });
 
-test('ports to here, as the others say', t => {
+test('reports inbound ports that other members cannot reach', t => {
 	const reach = (...ports: typeof REACH.ports) => ({
 		members: seen([{...BETA, reach: seen({...REACH, ports})}, GAMMA]),
 	});
@@ -61,7 +61,11 @@ test('ports to here, as the others say', t => {
 	const {subject, remedy} = only({...reach(at('silent', 24_100)), self});
 	t.deepEqual([subject, remedy.on], [`${NODE_A}:24100`, null]);
 	t.is(remedy.command, 'iptables -I INPUT -p tcp --dport 24100 -j ACCEPT');
-	t.deepEqual(codes({...reach(at('refused', 8080)), listening: seen([])}), [], 'found here');
+	t.deepEqual(
+		codes({...reach(at('refused', 8080)), listening: seen([])}),
+		[],
+		'reported by the local checks',
+	);
 	for (const port of [8080, 24_100]) {
 		const rejected = only({...reach(at('refused', port)), self});
 		t.deepEqual([rejected.code, rejected.subject], ['port-blocked', `${NODE_A}:${port}`]);
@@ -77,7 +81,7 @@ test('ports to here, as the others say', t => {
 		]),
 		self,
 	});
-	t.regex(both.text, /^beta .* does not reach port 24100.*; so says one node more$/);
+	t.regex(both.text, /^beta .* cannot reach port 24100.* \(also reported by 1 other node\)$/);
 	const name = only(reach(at('unresolved', 8080), at('unresolved', 24_100)));
 	t.deepEqual(
 		[name.code, name.remedy.on, name.remedy.command],
@@ -97,7 +101,7 @@ test('ports to here, as the others say', t => {
 	t.is(openPort({kind: 'nftables', chains: []}, 1), undefined);
 });
 
-test('a new machine with the name of a lost member: the old one is given up before the new one is probed', t => {
+test('removes a lost member before probing the new machine that has its name', t => {
 	const other = '99999999-9999-4999-8999-999999999999' as NodeUuid;
 	const away = {report: unseen('x'), clock: unseen('x'), reach: unseen('x')};
 	const fresh = {
@@ -127,7 +131,7 @@ test('a new machine with the name of a lost member: the old one is given up befo
 
 const closed = (result: 'silent' | 'failed', port: number) => ({port, result, problem: 'x'}) as const;
 
-test('a node that is cut off suspects its own network first, and retires nobody', t => {
+test('blames the local network on a partitioned node, and never advises retiring a server', t => {
 	const away = {report: unseen('x'), clock: unseen('x'), reach: unseen('x')};
 	const without = (member: typeof BETA, result: 'silent' | 'failed') => ({
 		...member,
@@ -149,11 +153,11 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 		t.is(alone.code, 'node-isolated');
 		t.regex(
 			alone.text,
-			/reaches none of the 2 others, silent are beta, gamma; .* eth0 with address 10\.0\.0\.1$/,
+			/reaches none of the 2 other nodes \(no response from beta, gamma\); .* eth0 with address 10\.0\.0\.1$/,
 		);
 		t.is(alone.remedy.command, 'ip -br address; ping -c 3 -W 2 beta');
 		t.notRegex(JSON.stringify(diagnose({...HEALTHY, report, members})), /retire/);
-		t.regex(only({report, members, wayOut: seen(null)}).text, /no route leads to them/);
+		t.regex(only({report, members, wayOut: seen(null)}).text, /no route to them/);
 		t.notRegex(only({report, members, wayOut: unseen('x')}).text, /;/);
 	}
 	const gamma = {...GAMMA, report: seen(reportOf({set}))};
@@ -164,10 +168,10 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 	t.regex(
 		retired.remedy.text,
 		/`gluster --mode=script peer detach beta force`.*`gluster peer probe beta`/,
-		'it serves nothing, so it can only be made to leave',
+		'a client is detached, not retired',
 	);
 
-	// Many clients answer, but of the servers only this one does.
+	// Many clients respond, but no other server does.
 	const clients = ['d', 'e', 'f'].map(name => ({
 		...gamma,
 		name,
@@ -185,19 +189,19 @@ test('a node that is cut off suspects its own network first, and retires nobody'
 	t.notRegex(JSON.stringify(findings), /retire/);
 });
 
-test('a node that was detached while it was off is told so, and where it is probed', t => {
+test('reports that this node was detached while it was down, and where to probe it', t => {
 	const report = seen(reportOf({node: {uuid: NODE_B, hostname: 'beta'}, members: []}));
 	const failed = {report: seen(reportOf({}, reasonFor.mountFailed('glusterfs ended')))};
 	const {code, subject, text, remedy} = only({...failed, members: seen([{...BETA, report}, GAMMA])});
 	t.deepEqual([code, subject, remedy.on], ['not-a-member', NODE_A, 'beta']);
 	t.is(remedy.command, `gluster peer probe alpha && ${printJoin()}`);
 	t.regex(text, /not a peer of glusterd on beta \(/);
-	// There nobody is known as long as glusterd does not run.
+	// A member's peer list is empty while its glusterd is down.
 	const down = {...BETA, report, glusterd: {port: 24_007, result: 'refused', problem: ''} as const};
 	t.is(only({members: seen([down, GAMMA])}).code, 'glusterd-down');
 });
 
-test('two filesystems: the few nodes are to follow the many, whichever of them is asked', t => {
+test('moves the minority to the filesystem of the majority, on whichever node doctor runs', t => {
 	const two = (id: typeof FILESYSTEM) => ({
 		filesystemId: id,
 		set: {...SET, filesystemId: id},

@@ -27,14 +27,14 @@ const SECRETS: ReadonlyArray<readonly [string, string]> = [
 	['eyJhbGciOiJI.eyJzdWIi.abc_-1', '‹secret›'],
 	['-----BEGIN PRIVATE KEY-----\nMII\n-----END PRIVATE KEY-----\nz', '‹secret›\nz'],
 	['AbCdEfGhIjKlMnOpQrStUvWxYz0123456789AbCdEfGh=', '‹secret›'],
-	// No secrets: they must stay.
+	// These are not secrets and must be preserved.
 	[
 		'node 11111111-1111-4111-8111-111111111111, set 0123456789abcdef',
 		'node 11111111-1111-4111-8111-111111111111, set 0123456789abcdef',
 	],
 ];
 for (const [text, masked] of SECRETS)
-	test(`secrets: ${text.slice(0, 30)}`, t => {
+	test(`masks secrets: ${text.slice(0, 30)}`, t => {
 		t.is(maskSecrets(text), masked);
 	});
 
@@ -57,20 +57,20 @@ const LINES: ReadonlyArray<readonly [string, string]> = [
 	['see http://h2:8080 and 3/4', 'see http://h2:8080 and 3/4'],
 ];
 for (const [line, masked] of LINES)
-	test(`names of the tree: ${line}`, t => {
+	test(`masks file names: ${line}`, t => {
 		t.is(maskLine(line, OPTIONS), masked);
 	});
 
-test('a log: lines without a time may be the rest of a name', t => {
+test('drops log lines without a timestamp, which may continue a file name', t => {
 	const log = '[2026-01-02 03:04:05.1 +0000] I a\nrest of a name\n2026-01-02T03:04:05.000Z b\n';
 	t.is(
 		maskLog(log, OPTIONS, 'glusterfs'),
-		'[2026-01-02 03:04:05.1 +0000] I a\n2026-01-02T03:04:05.000Z b\n(1 lines without a time are left out)\n',
+		'[2026-01-02 03:04:05.1 +0000] I a\n2026-01-02T03:04:05.000Z b\n(omitted 1 line without a timestamp)\n',
 	);
 	t.is(maskLog('[ 1.0] x\n', OPTIONS, 'kernel'), '[ 1.0] x\n');
 });
 
-test('JSON keeps its form', t => {
+test('preserves the structure of JSON values', t => {
 	const value = {a: ['/t/x', 1, null], b: {c: true}};
 	t.deepEqual(
 		maskJson(value, text => maskLine(text, OPTIONS)),
@@ -82,7 +82,7 @@ const HEAD = '2026-01-02T03:04:05.000Z hekafsd: ';
 const JOURNAL_HEAD = '2026-01-02T03:04:05+0000 host-1 hekafsd[12]: ';
 const own = (line: string): string => maskLog(`${line}\n`, OPTIONS, 'hekafsd').trimEnd();
 
-test("hekafsd's log: refusals, plugins and repairs name files in any form", t => {
+test('masks file names in daemon log lines about rejections, plugins and repairs', t => {
 	const rejection = {timeMs: 0, path: Buffer.from('acme/uid range'), validator: 'ids', message: 'acme: 7'};
 	for (const head of [HEAD, JOURNAL_HEAD]) {
 		t.is(own(head + rejectionText({...rejection, uid: 0, fh: undefined})), `${head}refused ‹path›`);
@@ -97,7 +97,7 @@ test("hekafsd's log: refusals, plugins and repairs name files in any form", t =>
 	}
 });
 
-test('whatever is logged of plugins and repairs begins as those lines do', t => {
+test('recognizes the prefix of every log call in the plugin and repair sources', t => {
 	const source = new URL('../../../../src/', import.meta.url);
 	const plugins = readdirSync(new URL('plugins/', source)).map(name => `plugins/${name}`);
 	const texts = [...plugins, 'repair/repair-schedule.ts', 'repair/split-brain-repair.ts'].flatMap(file => [
@@ -108,7 +108,7 @@ test('whatever is logged of plugins and repairs begins as those lines do', t => 
 	t.regex(own(HEAD + repairFailed(new Error('acme'))), / ‹path›$/);
 });
 
-test('of plugins it is told how they fare', t => {
+test('retains only names and counters in a plugin report', t => {
 	const patterns = ['acme/*'];
 	const at = '2026-01-02T03:04:05.000Z';
 	const counts = {accepted: 1, refused: 2, failed: 0};

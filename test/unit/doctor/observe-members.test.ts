@@ -31,7 +31,7 @@ const asking = (node: Pick<HttpNode, 'port'>, changes: Partial<MemberQuery> = {}
 });
 const MEMBER = {uuid: NODE_A, addresses: ['127.0.0.1']};
 
-test('a member whose clock is an hour ahead, as its report tells it', async t => {
+test('measures a clock skew of one hour from the time in a report', async t => {
 	await using node = await startNode({
 		report: () => reportOf({time: new Date(Date.now() + 3_600_000).toISOString()}),
 	});
@@ -51,7 +51,7 @@ test('a member whose clock is an hour ahead, as its report tells it', async t =>
 	);
 });
 
-test('a member is asked whether it reaches this node, unless this node has no key', async t => {
+test('sends a reachability request unless this node has no key', async t => {
 	await using node = await startNode();
 	const [asked] = await seeMembers([MEMBER], asking(node));
 	t.is(asked!.reach.kind, 'seen');
@@ -89,7 +89,7 @@ test('an address is attributed to the member whose certificate any of its ports 
 	]);
 });
 
-test('one that is away: its ports say how, nothing is asked', async t => {
+test('reports the port results of a stopped member and sends no requests', async t => {
 	const gone = await startNode();
 	await gone[Symbol.asyncDispose]();
 	const [member] = await seeMembers([MEMBER], asking(gone, {set: SET}));
@@ -106,7 +106,7 @@ test('one that is away: its ports say how, nothing is asked', async t => {
 	);
 });
 
-test('who asks is tried at the addresses that are known for it, nobody else is', async t => {
+test('probes only the known addresses of the requesting node', async t => {
 	await using node = await startNode();
 	const known = {
 		members: () => [{uuid: NODE_B, addresses: ['127.0.0.1'], connected: true}],
@@ -120,7 +120,7 @@ test('who asks is tried at the addresses that are known for it, nobody else is',
 	await t.throwsAsync(peers.reach({from: NODE_C, ports: [node.port]}, context), {code: 'HEKAFS_REFUSED'});
 });
 
-test('ports that others can connect to', t => {
+test('ignores ports that listen only on loopback', t => {
 	const lines = [
 		'LISTEN 0      511                *:8080            *:*',
 		'LISTEN 0      10           0.0.0.0:24100      0.0.0.0:*   ',
@@ -133,7 +133,7 @@ test('ports that others can connect to', t => {
 	t.deepEqual(listeningPorts(lines.join('\n')), [8080, 24_100, 53, 22]);
 });
 
-test('everybody: members, and servers that glusterd does not list, but not this node', t => {
+test('lists members and servers that glusterd does not know, but not this node', t => {
 	const members = [{uuid: NODE_C, addresses: ['gamma'], connected: true}];
 	t.deepEqual(
 		everybody(members, SET, NODE_A).map(({uuid}) => uuid),
