@@ -1,6 +1,6 @@
 /**
- * Finds the value of each setting: flag before environment before configuration file before default. The file has lines `key = value`; the
- * keys are named as the flags of hekafsd.
+ * Resolves each setting from, in order of precedence: flag, environment, configuration file, default. The file
+ * consists of `key = value` lines, whose keys are the flag names of hekafsd.
  */
 import {readFileSync} from 'node:fs';
 import {type Command, InvalidArgumentError, type Option} from 'commander';
@@ -9,22 +9,21 @@ import {HekafsError} from '../errors.ts';
 import {parsePath} from './config-values.ts';
 import {DEFAULT_RUN} from './daemon-command.ts';
 
-/** Not below the mount point: it must be readable before anything is mounted. */
+/** Outside the mount point, because it is read before anything is mounted. */
 const DEFAULT_CONFIG_FILE = '/etc/hekafs.conf';
-/** Variable that names another configuration file. */
+/** Environment variable that overrides the path of the configuration file. */
 const CONFIG_FILE_VARIABLE = 'HEKAFS_CONFIG';
-/** A larger file is no configuration. */
 const MAX_FILE_BYTES = 64 * 1024;
 
 interface FileEntry {
 	readonly key: string;
-	/** The value without white space around it; may be empty. */
+	/** Trimmed; may be empty. */
 	readonly value: string;
-	/** From 1. */
+	/** One-based. */
 	readonly line: number;
 }
 
-/** A line that is not valid. */
+/** An invalid line. */
 interface FileProblem {
 	readonly line: number;
 	readonly text: string;
@@ -39,8 +38,8 @@ const LINE = /^\s*([a-z][a-z-]*)\s*=\s*(.*?)\s*$/;
 const QUOTED = /^(["']).*\1$/;
 
 /**
- * Splits the text into entries. Empty lines and lines that begin with `#` are ignored. A value reaches to the end of its line, so a `#` in
- * it belongs to it. Each key may occur once.
+ * Parses the text of a configuration file. Blank lines and lines that start with `#` are ignored. A value extends to
+ * the end of its line, including any `#`. Duplicate keys are reported as problems.
  */
 export const parseConfigFile = (text: string): ConfigFile => {
 	const entries = new Map<string, FileEntry>();
@@ -50,28 +49,27 @@ export const parseConfigFile = (text: string): ConfigFile => {
 		if (/^\s*(#|$)/.test(content)) continue;
 		const [, key, value] = LINE.exec(content) ?? [];
 		if (key === undefined || value === undefined) {
-			problems.push({line, text: 'not a line of the form KEY = VALUE'});
+			problems.push({line, text: 'expected KEY = VALUE'});
 			continue;
 		}
 		const before = entries.get(key);
 		if (before !== undefined)
-			problems.push({line, text: `${key} stands here again, after line ${before.line}`});
-		else if (QUOTED.test(value))
-			problems.push({line, text: `the value of ${key} stands in quotes; leave them out`});
+			problems.push({line, text: `duplicate key '${key}' (first set on line ${before.line})`});
+		else if (QUOTED.test(value)) problems.push({line, text: `the value of ${key} must not be quoted`});
 		else entries.set(key, {key, value, line});
 	}
 	return {entries: [...entries.values()], problems};
 };
 
 /**
- * @param required whether the file was named explicitly, and so must exist; otherwise a missing file counts as empty
+ * @param required Whether the file was named explicitly and must exist. Otherwise a missing file counts as empty.
  * @throws HekafsError HEKAFS_USAGE
  */
 const readConfigFile = (file: string, required: boolean): ConfigFile => {
 	const refuse = (why: string, cause?: unknown): never => {
 		throw new HekafsError('HEKAFS_USAGE', `the configuration file ${file} ${why}`, {
 			cause,
-			remedy: `Mend it, or name another one with --config or ${CONFIG_FILE_VARIABLE}.`,
+			remedy: `Fix the file, or choose another one with --config or ${CONFIG_FILE_VARIABLE}.`,
 		});
 	};
 	let bytes: Buffer;
@@ -79,7 +77,7 @@ const readConfigFile = (file: string, required: boolean): ConfigFile => {
 		bytes = readFileSync(file);
 	} catch (error) {
 		if (!required && (error as NodeJS.ErrnoException).code === 'ENOENT') return {entries: [], problems: []};
-		return refuse("can't be read", error);
+		return refuse('cannot be read', error);
 	}
 	if (bytes.length > MAX_FILE_BYTES) return refuse(`is longer than ${MAX_FILE_BYTES} bytes`);
 	try {
@@ -90,8 +88,8 @@ const readConfigFile = (file: string, required: boolean): ConfigFile => {
 };
 
 /**
- * The configuration file to use, and whether it has to exist.
- * @param flag the value of `--config`
+ * Determines which configuration file to use, and whether it must exist.
+ * @param flag The value of `--config`.
  */
 export const configFileOf = (
 	flag: string | undefined,
@@ -102,26 +100,26 @@ export const configFileOf = (
 };
 
 const ENVIRONMENT_PREFIX = 'HEKAFS_';
-/** A variable with at most this many letters changed counts as a misspelt one of ours; others belong to other programs. */
+/** An unknown variable within this edit distance of a known one is reported as a typo. Others are ignored. */
 const MAX_SLIP = 2;
 
-/** One setting, with the value in force. */
+/** The effective value of one setting. */
 export interface Setting {
-	/** The key of the file; the flag is `--key`. */
+	/** The key in the configuration file; the flag is `--key`. */
 	readonly key: string;
-	/** The value as it was written; for a default, as the help shows it. */
+	/** The value as written or, for a default, as shown by `--help`. */
 	readonly text: string;
 	/** `default`, `FILE:LINE`, the name of a variable, or the flag. */
 	readonly origin: string;
 }
 
-/** The options that the file and the environment can set: all that take a value, except the name of the file. */
+/** Lists the options that the file and the environment can set: all that take a value, except `--config`. */
 const settable = (program: Command): readonly Option[] =>
 	program.options.filter(option => option.required && option.long !== '--config');
 
 const keyOf = (option: Option): string => option.name();
 
-/** `write-wait` is HEKAFS_WRITE_WAIT. */
+/** Maps `write-wait` to `HEKAFS_WRITE_WAIT`. */
 const variableOf = (key: string): string => `${ENVIRONMENT_PREFIX}${key.toUpperCase().replaceAll('-', '_')}`;
 
 interface GivenSetting {
@@ -131,10 +129,12 @@ interface GivenSetting {
 	readonly source: 'config' | 'env';
 }
 
-/** The value, or a sentence that says what is allowed. Relative paths are refused, since hekafsd may be started from another directory. */
+/**
+ * Parses a value from the file or the environment. Relative paths are rejected, because hekafsd's working directory
+ * varies.
+ */
 const parseGiven = ({option, text}: GivenSetting): {readonly value: unknown} | {readonly problem: string} => {
-	if (option.parseArg === parsePath && !text.startsWith('/'))
-		return {problem: 'An absolute path is expected.'};
+	if (option.parseArg === parsePath && !text.startsWith('/')) return {problem: 'Expected an absolute path.'};
 	try {
 		return {value: (option.parseArg as ((text: string) => unknown) | undefined)?.(text) ?? text};
 	} catch (error) {
@@ -151,7 +151,7 @@ const suggestion = (name: string, candidates: readonly string[]): string => {
 const TLS_REMOVED =
 	"the setting 'tls' was removed in version 0.3: TLS is always on, with keys that hekafsd generates. Delete this line.";
 
-/** Entries of the file by option. Problems are added to the list. */
+/** Reads the settings in the configuration file, appending errors to `problems`. */
 const fromFile = (
 	program: Command,
 	environment: NodeJS.ProcessEnv,
@@ -171,7 +171,7 @@ const fromFile = (
 	});
 };
 
-/** Variables of the environment by option; an empty one counts as not set. */
+/** Reads the settings in the environment, appending errors to `problems`. An empty variable counts as unset. */
 const fromEnvironment = (
 	program: Command,
 	environment: NodeJS.ProcessEnv,
@@ -191,13 +191,16 @@ const fromEnvironment = (
 	});
 };
 
-/** The default as the help shows it. Some defaults depend on other settings and have no value of their own. */
+/** Returns a default as `--help` shows it. A default that depends on other settings exists only in the description. */
 const defaultText = (option: Option): string =>
 	option.defaultValue === undefined
 		? (/\(default: (.*)\)$/.exec(option.description)?.[1] ?? '')
 		: String(option.defaultValue);
 
-/** Notes the values on the command line as they are written. To be called before `parse`. */
+/**
+ * Records the raw text of each flag value. Call it before `parse`.
+ * @returns A map that `parse` fills.
+ */
 export const noteFlags = (program: Command): ReadonlyMap<Option, string> => {
 	const noted = new Map<Option, string>();
 	for (const option of settable(program))
@@ -206,11 +209,11 @@ export const noteFlags = (program: Command): ReadonlyMap<Option, string> => {
 };
 
 /**
- * Adds the settings of environment and file to a parsed command line. All of them are checked, even overridden ones.
- * @param program after `parse`
- * @param flags the result of `noteFlags`
- * @returns every setting with its origin, in the order of the help
- * @throws HekafsError HEKAFS_USAGE with a line for each problem
+ * Applies the environment and the configuration file to a parsed command line. Overridden values are validated too.
+ * @param program The command, after `parse`.
+ * @param flags The result of `recordFlags`.
+ * @returns Every setting with its origin, in the order of `--help`.
+ * @throws HekafsError HEKAFS_USAGE with one line per problem.
  */
 export const applySources = (
 	program: Command,
@@ -219,7 +222,7 @@ export const applySources = (
 ): readonly Setting[] => {
 	const problems: string[] = [];
 	const counts = new Map<Option, {readonly text: string; readonly origin: string}>();
-	// Later ones win.
+	// Later sources take precedence.
 	for (const given of [
 		...fromFile(program, environment, problems),
 		...fromEnvironment(program, environment, problems),
@@ -235,7 +238,7 @@ export const applySources = (
 	}
 	if (problems.length > 0)
 		throw new HekafsError('HEKAFS_USAGE', problems.join('\n').replaceAll(/(?!\n)\p{Cc}/gu, ' '), {
-			remedy: 'See: hekafsd --help. After mending it, try: hekafsd --check-config',
+			remedy: 'See `hekafsd --help` for valid settings, and test your changes with `hekafsd --check-config`.',
 		});
 	return settable(program).map(option => {
 		const flag = flags.get(option);
@@ -245,9 +248,8 @@ export const applySources = (
 };
 
 /**
- * The run directory of hekafsd, as hekafsd finds it without flags: environment before configuration file before default. Other settings in
- * the file are not checked.
- * @throws HekafsError HEKAFS_USAGE when the file can't be read or `run` is no path
+ * Finds the run directory that hekafsd would use without flags. Other settings are not validated.
+ * @throws HekafsError HEKAFS_USAGE if the configuration file is unreadable or `run` is not a valid path.
  */
 export const configuredRun = (environment: NodeJS.ProcessEnv): string => {
 	const variable = variableOf('run');

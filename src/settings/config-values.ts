@@ -1,4 +1,6 @@
-/** Parsers of single values on a command line, each with an error that says what is allowed; and the error for wrong arguments. */
+/**
+ * Parsers for option values. Each throws commander's InvalidArgumentError with a sentence that says what is allowed.
+ */
 import {isIP} from 'node:net';
 import {resolve} from 'node:path';
 import {type CommanderError, InvalidArgumentError} from 'commander';
@@ -12,92 +14,98 @@ export interface ListenAddress {
 	readonly port: number;
 }
 
-/** PATH_MAX is 4096 with the NUL, and our own file names are appended. */
+/** Leaves room below PATH_MAX (4096, including the NUL) for the file names that HekaFS appends. */
 const MAX_PATH_BYTES = 3800;
 const NAME = /^[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?$/;
 
+/** Parses a path and makes it absolute. */
 export const parsePath = (value: string): string => {
-	if (value === '') throw new InvalidArgumentError('A directory is expected, not an empty text.');
+	if (value === '') throw new InvalidArgumentError('The path must not be empty.');
 	if (/\p{Cc}/u.test(value)) throw new InvalidArgumentError('Control characters are not allowed in a path.');
 	const path = resolve(value);
 	if (Buffer.byteLength(path) > MAX_PATH_BYTES)
-		throw new InvalidArgumentError(`A path has at most ${MAX_PATH_BYTES} bytes.`);
+		throw new InvalidArgumentError(`The path must not exceed ${MAX_PATH_BYTES} bytes.`);
 	return path;
 };
 
+/** Parses `gluster` or `local:DIR`. */
 export const parseBackend = (value: string): BackendConfig => {
 	if (value === 'gluster') return {kind: 'gluster'};
 	if (value.startsWith('local:') && value.length > 'local:'.length)
 		return {kind: 'local', directory: parsePath(value.slice('local:'.length))};
-	throw new InvalidArgumentError('Allowed are gluster and local:DIR.');
+	throw new InvalidArgumentError('Expected gluster or local:DIR.');
 };
 
-/** One of a few words. */
+/** Creates a parser that accepts one of the given choices. */
 export const parseWord =
 	<W extends string>(words: readonly W[]) =>
 	(value: string): W => {
 		const word = words.find(each => each === value);
-		if (word === undefined) throw new InvalidArgumentError(`Allowed are ${words.join(', ')}.`);
+		if (word === undefined) throw new InvalidArgumentError(`Expected one of: ${words.join(', ')}.`);
 		return word;
 	};
 
 const portOf = (text: string, lowest: number): number => {
 	const port = /^[0-9]{1,5}$/.test(text) ? Number(text) : -1;
 	if (port < lowest || port > 65_535)
-		throw new InvalidArgumentError(`A port is a number from ${lowest} to 65535.`);
+		throw new InvalidArgumentError(`Expected a port number from ${lowest} to 65535.`);
 	return port;
 };
 
+/** Parses a TCP port from 1 to 65535. */
 export const parsePort = (value: string): number => portOf(value, 1);
 
 const isHost = (text: string): boolean => isIP(text) !== 0 || NAME.test(text);
 
-/** ADDR:PORT, [IPV6]:PORT, :PORT for all addresses; port 0 for any free one. */
+/** Parses `ADDR:PORT`, `[IPV6]:PORT`, or `:PORT` for all IPv4 addresses. Port 0 selects any free port. */
 export const parseListen = (value: string): ListenAddress => {
 	const match = /^(?:\[([^\]]*)\]|([^:]*)):([0-9]*)$/.exec(value);
 	if (match === null)
-		throw new InvalidArgumentError('ADDR:PORT is expected, for example 0.0.0.0:8080 or [::1]:8080.');
+		throw new InvalidArgumentError('Expected ADDR:PORT, such as 0.0.0.0:8080 or [::1]:8080.');
 	const [, bracketed, plain = '', port = ''] = match;
 	if (bracketed !== undefined && isIP(bracketed) !== 6)
-		throw new InvalidArgumentError('An IPv6 address is expected between the brackets.');
+		throw new InvalidArgumentError('Expected an IPv6 address between the brackets.');
 	const host = bracketed ?? (plain === '' ? '0.0.0.0' : plain);
-	if (!isHost(host))
-		throw new InvalidArgumentError('An IP address or a host name is expected before the port.');
+	if (!isHost(host)) throw new InvalidArgumentError('Expected an IP address or a host name before the port.');
 	return {host, port: portOf(port, 0)};
 };
 
-/** A name or address for other nodes; it becomes part of volfiles. */
+/** Parses the name or address by which other nodes reach this one. The value is written into volfiles. */
 export const parseAddress = (value: string): string => {
-	if (!isHost(value)) throw new InvalidArgumentError('An IP address or a host name is expected.');
+	if (!isHost(value)) throw new InvalidArgumentError('Expected an IP address or a host name.');
 	if (['0.0.0.0', '::'].includes(value))
-		throw new InvalidArgumentError('Other nodes can not reach this one by it; give its own name or address.');
+		throw new InvalidArgumentError(
+			'Other nodes cannot reach a wildcard address; use the name or address of this node.',
+		);
 	return value;
 };
 
 const decimal = (value: string): number =>
 	/^[0-9]{1,6}(\.[0-9]{1,3})?$/.test(value) ? Number(value) : Number.NaN;
 
+/** Creates a parser for a duration in seconds, with up to three decimals and inclusive bounds. */
 export const parseSeconds =
 	(lowest: number, highest: number) =>
 	(value: string): number => {
 		const seconds = decimal(value);
 		if (!(seconds >= lowest && seconds <= highest))
-			throw new InvalidArgumentError(`Seconds from ${lowest} to ${highest} are allowed.`);
+			throw new InvalidArgumentError(`Expected a number of seconds from ${lowest} to ${highest}.`);
 		return seconds;
 	};
 
+/** Creates a parser for an integer with inclusive bounds. */
 export const parseCount =
 	(lowest: number, highest: number) =>
 	(value: string): number => {
 		const count = decimal(value);
 		if (!Number.isInteger(count) || count < lowest || count > highest)
-			throw new InvalidArgumentError(`A whole number from ${lowest} to ${highest} is allowed.`);
+			throw new InvalidArgumentError(`Expected an integer from ${lowest} to ${highest}.`);
 		return count;
 	};
 
 /**
- * Turns commander's error about wrong arguments into a HekafsError.
- * @param help the command that lists what is allowed
+ * Converts commander's usage error into a HekafsError with code HEKAFS_USAGE.
+ * @param help The command that shows the usage, such as `hekafsd --help`.
  */
 export const usageErrorOf = (error: CommanderError, help: string): HekafsError => {
 	const suggestion = /\n\(?(Did you mean .*\?)\)?$/s.exec(error.message);
@@ -107,7 +115,7 @@ export const usageErrorOf = (error: CommanderError, help: string): HekafsError =
 		.replace(/^error: /, '')
 		// A value on the command line may contain control characters.
 		.replaceAll(/\p{Cc}/gu, ' ');
-	// "option '--x <y>' argument 'v' is invalid. What is allowed."
+	// Commander's format is "option '--x <y>' argument 'v' is invalid. <message of the parser>".
 	const invalid = /^(.* is invalid)\. (.*)$/.exec(text);
 	const advice = question ?? invalid?.[2];
 	return new HekafsError('HEKAFS_USAGE', (invalid?.[1] ?? text).replace(/\.$/, ''), {

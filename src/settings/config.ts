@@ -1,4 +1,4 @@
-/** The settings of hekafsd: parsed and checked. Each error names the flag, the value and what is allowed. */
+/** Parses and validates the settings of hekafsd. */
 import {realpathSync} from 'node:fs';
 import {basename, dirname, join} from 'node:path';
 import {CommanderError} from 'commander';
@@ -18,7 +18,10 @@ type NamedPath = readonly [flag: string, path: string];
 const usage = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_USAGE', message, {remedy});
 
-/** `directory` with the symlinks of its existing parents resolved, but not its own: it may be a mount that hangs. */
+/**
+ * Resolves symlinks in the existing parents of a directory. The directory itself is not accessed, because it may be a
+ * hung mount.
+ */
 const withRealParents = (directory: string): string => {
 	const rest: string[] = [];
 	for (let parent = directory; parent !== '/';) {
@@ -27,7 +30,7 @@ const withRealParents = (directory: string): string => {
 		try {
 			return join(realpathSync(parent), ...rest);
 		} catch {
-			// Missing: look further up.
+			// This parent does not exist; try the next one up.
 		}
 	}
 	return directory;
@@ -37,30 +40,31 @@ const contains = (outer: string, inner: string): boolean =>
 	inner === outer || inner.startsWith(outer === '/' ? '/' : `${outer}/`);
 
 /**
- * Checks that the overlay neither covers the directories it stands on nor is part of them.
- * @param others absolute directories with the flags that name them
- * @throws HekafsError HEKAFS_USAGE naming both
+ * Checks that the mount point neither contains nor is inside any other path that hekafsd uses.
+ * @param others Absolute paths, each with the flag that sets it.
+ * @throws HekafsError HEKAFS_USAGE
  */
 const checkMountpoint = (mountpoint: string, others: readonly NamedPath[]): void => {
 	if (mountpoint === '/')
-		throw usage("--mountpoint '/': the root directory can't be mounted over", 'Give a directory of its own.');
-	// First by names alone, which touches no file and so can't hang.
+		throw usage("--mountpoint '/': cannot mount over the root directory", 'Use a dedicated directory.');
+	// Compare the literal paths first, which needs no I/O and cannot hang.
 	for (const real of [(path: string) => path, withRealParents]) {
 		for (const [flag, path] of others) {
 			if (contains(real(mountpoint), real(path)))
 				throw usage(
-					`${flag} '${path}' lies inside --mountpoint '${mountpoint}'`,
-					`The mount would hide it. Give ${flag} a directory outside of ${mountpoint}.`,
+					`${flag} '${path}' is inside --mountpoint '${mountpoint}'`,
+					`The mount would hide it. Set ${flag} to a path outside ${mountpoint}.`,
 				);
 			if (contains(real(path), real(mountpoint)))
 				throw usage(
-					`--mountpoint '${mountpoint}' lies inside ${flag} '${path}'`,
-					`Give a mount point outside of ${path}.`,
+					`--mountpoint '${mountpoint}' is inside ${flag} '${path}'`,
+					`Choose a mount point outside ${path}.`,
 				);
 		}
 	}
 };
 
+/** The validated settings of hekafsd. All paths are absolute. */
 export interface DaemonConfig {
 	readonly mountpoint: string;
 	readonly backend: BackendConfig;
@@ -68,40 +72,40 @@ export interface DaemonConfig {
 	readonly run: string;
 	readonly log: string;
 	readonly listen: ListenAddress;
-	/** TCP port at which the other nodes' hekafsd listen. */
+	/** The TCP port on which hekafsd listens on the other nodes. */
 	readonly peerPort: number;
 	readonly brickPort: number;
 	readonly brickDir: string;
 	readonly glusterdDir: string;
-	/** How other nodes reach this one; undefined: the name that glusterd has. */
+	/** The name by which other nodes reach this one; undefined to use glusterd's. */
 	readonly address: string | undefined;
 	/** How long a mutation waits while the gate is `switching`. */
 	readonly writeWaitMs: number;
 	/** Every file operation is answered within this time. */
 	readonly deadlineMs: number;
-	/** Classes of file operations that have a deadline of their own. */
+	/** Overrides of `deadlineMs` for classes of operations. */
 	readonly deadlines: Deadlines;
 	readonly attrTimeoutMs: number;
 	readonly entryTimeoutMs: number;
 	readonly daemonize: boolean;
-	/** Threads that serve the overlay while nothing hangs. */
+	/** Maximum number of FUSE worker threads while no operation hangs. */
 	readonly workers: number;
-	/** Bytes of content that the copy for reading without quorum may hold. */
+	/** Maximum size of the file contents in the local mirror. */
 	readonly mirrorLimitBytes: number;
-	/** Which version stays when versions can't decide. */
+	/** Chooses the winner of a split brain if the version vectors do not. */
 	readonly splitBrain: SplitBrainPolicy;
-	/** How long versions stay in the quarantine, and how much of them. */
+	/** Retention of quarantined versions, by age and by total size. */
 	readonly quarantineDays: number;
 	readonly quarantineLimitBytes: number;
-	/** How much the status page shows of changes. */
+	/** How much detail about recent changes the status page shows. */
 	readonly pageChanges: PageChanges;
-	/** Whether programs that watch files are told what other nodes change. */
+	/** Whether changes on other nodes raise inotify events. */
 	readonly watchers: boolean;
 	/** The directory with validators and hooks. */
 	readonly plugins: string;
-	/** How long a validator may check one content. */
+	/** Time limit for one run of a validator. */
 	readonly validatorTimeoutMs: number;
-	/** Whether a content is accepted when its validator gives no answer. */
+	/** Whether a file is accepted if its validator gives no result. */
 	readonly validatorFailure: FailurePolicy;
 	/** The user that validators run as: an account name or `UID:GID`. */
 	readonly validatorUser: string;
@@ -111,6 +115,7 @@ export interface DaemonConfig {
 
 const MIB = 1 << 20;
 
+/** Returns the path of the control socket in a run directory. */
 export const controlSocketIn = (run: string): string => join(run, 'control.sock');
 
 const check = (config: DaemonConfig, configFile: string): void => {
@@ -130,12 +135,12 @@ const check = (config: DaemonConfig, configFile: string): void => {
 		throw usage(
 			`--write-wait ${config.writeWaitMs / 1000} is not shorter than ` +
 				`${writesMs === undefined ? '--deadline' : '--write-deadline'} ${writeDeadlineMs / 1000}`,
-			'A write that waits must be answered before the deadline: give a shorter wait or a longer deadline.',
+			'A waiting write must finish before its deadline. Use a shorter wait or a longer deadline.',
 		);
 	if (Buffer.byteLength(config.controlSocket) > MAX_SOCKET_PATH_BYTES)
 		throw usage(
-			`--run '${config.run}' is too long: a socket's path has at most ${MAX_SOCKET_PATH_BYTES} bytes`,
-			'Give a shorter directory.',
+			`--run '${config.run}' is too long: a socket path is limited to ${MAX_SOCKET_PATH_BYTES} bytes`,
+			'Use a shorter path.',
 		);
 };
 
@@ -144,7 +149,7 @@ const milliseconds = (seconds: number | undefined): number | undefined =>
 
 const fromFlags = (flags: Flags, configFile: string): DaemonConfig => {
 	if (flags.foreground === true && flags.daemonize === true)
-		throw usage('--foreground and --daemonize exclude each other', 'Give one of them.');
+		throw usage('--foreground and --daemonize are mutually exclusive', 'Use only one of them.');
 	const listen = flags.listen ?? {host: '0.0.0.0', port: 8080};
 	const config: DaemonConfig = {
 		mountpoint: flags.mountpoint,
@@ -189,14 +194,15 @@ interface DaemonSettings {
 	readonly config: DaemonConfig;
 	/** What `--check-config` shows. */
 	readonly settings: readonly Setting[];
-	/** Whether only the settings were asked for. */
+	/** Whether `--check-config` was given. */
 	readonly checkOnly: boolean;
 }
 
 /**
- * Reads the arguments after the program's name, the environment and the configuration file.
- * @throws CommanderError with exit code 0, after it has printed the answer to `--help` or `--version`
- * @throws HekafsError HEKAFS_USAGE naming flag (or file and line, or variable), value and what is allowed
+ * Reads the settings from the command line, the environment and the configuration file.
+ * @param args The arguments after the program name.
+ * @throws CommanderError with exit code 0 after printing the output of `--help` or `--version`.
+ * @throws HekafsError HEKAFS_USAGE, naming the invalid value and its origin.
  */
 export const readSettings = (args: readonly string[], environment: NodeJS.ProcessEnv): DaemonSettings => {
 	const program = daemonCommand()
@@ -215,13 +221,13 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	return {config, settings, checkOnly: flags.checkConfig === true};
 };
 
-/** The settings in force, without their origins. See `readSettings`. */
+/** Like `readSettings`, but returns only the effective values. */
 export const parseDaemonConfig = (
 	args: readonly string[],
 	environment: NodeJS.ProcessEnv = process.env,
 ): DaemonConfig => readSettings(args, environment).config;
 
-/** The settings as a table for people: key, value, where it comes from. */
+/** Formats settings as a table of key, value and origin. */
 export const settingsText = (settings: readonly Setting[]): string =>
 	renderRows(settings.map(({key, text, origin}) => [key, text, origin].map(cell => ({text: cell}))))
 		.map(line => `${line}\n`)

@@ -1,4 +1,7 @@
-/** The program hekafsd with its flags: help, manual page and what may stand in the configuration file are made from it. */
+/**
+ * Defines the flags of hekafsd. `--help`, the manual page and the keys of the configuration file are derived from
+ * them.
+ */
 import {Command} from 'commander';
 import {SPLIT_BRAIN_POLICIES, type SplitBrainPolicy} from '../repair/split-brain.ts';
 import {DEFAULT_VALIDATOR_USER} from '../plugins/validator-user.ts';
@@ -21,7 +24,7 @@ import {VERSION} from '../version.ts';
 
 export const DEFAULT_RUN = '/run/hekafs';
 
-/** The flags as commander has parsed them, before they are checked. */
+/** The flags as parsed by commander, before they are validated against each other. */
 export interface Flags {
 	mountpoint: string;
 	backend?: BackendConfig;
@@ -59,8 +62,9 @@ export interface Flags {
 }
 
 const EXAMPLES = `
-Every setting that takes a value may also stand in the environment (--write-wait is HEKAFS_WRITE_WAIT) and in the
-configuration file (a line "write-wait = 5"). A flag counts before the environment, that before the file.
+Every option that takes a value can also be set in the environment (HEKAFS_WRITE_WAIT=5)
+or in the configuration file ("write-wait = 5"). Flags override the environment, which
+overrides the file.
 
 Examples:
   hekafsd --check-config
@@ -70,84 +74,115 @@ Examples:
 
 const addPlaces = (command: Command): Command =>
 	command
-		.description("Mounts the cluster's configuration at a directory and keeps it right.")
+		.description('Mount the replicated configuration filesystem and repair it automatically.')
 		.version(VERSION, '--version')
-		.option('--mountpoint <dir>', 'where the configuration appears', parsePath, '/etc/hekafs')
+		.option('--mountpoint <dir>', 'mount point of the configuration filesystem', parsePath, '/etc/hekafs')
 		.option(
 			'--backend <kind>',
-			'gluster, or local:DIR for a plain directory (default: gluster)',
+			'storage backend: gluster, or local:DIR for an unreplicated directory (default: gluster)',
 			parseBackend,
 		)
-		.option('--state <dir>', 'what must outlive a reboot', parsePath, '/var/lib/hekafs')
-		.option('--run <dir>', 'sockets, process ids and private mounts', parsePath, DEFAULT_RUN)
-		.option('--log <dir>', 'logs of the GlusterFS processes', parsePath, '/var/log/hekafs')
+		.option('--state <dir>', 'directory for persistent state and keys', parsePath, '/var/lib/hekafs')
+		.option('--run <dir>', 'directory for sockets, PID files and private mounts', parsePath, DEFAULT_RUN)
+		.option('--log <dir>', 'directory for log files', parsePath, '/var/log/hekafs')
 		.option(
 			'--listen <addr:port>',
-			'where other nodes and curl ask for the status (default: 0.0.0.0:8080)',
+			'address of the status page and the peer API (default: 0.0.0.0:8080)',
 			parseListen,
 		)
-		.option('--peer-port <port>', 'where the other nodes listen (default: the port of --listen)', parsePort)
-		.option('--brick-port <port>', "this node's brick, if it is a config server", parsePort, 24_100)
-		.option('--brick-dir <dir>', 'where bricks are made (default: bricks in --state)', parsePath)
-		.option('--glusterd-dir <dir>', "glusterd's working directory", parsePath, '/var/lib/glusterd')
+		.option(
+			'--peer-port <port>',
+			'port of hekafsd on the other nodes (default: the port of --listen)',
+			parsePort,
+		)
+		.option('--brick-port <port>', "port of this node's brick, on a config server", parsePort, 24_100)
+		.option(
+			'--brick-dir <dir>',
+			'directory for bricks, on ext4 or XFS (default: bricks in --state)',
+			parsePath,
+		)
+		.option('--glusterd-dir <dir>', 'working directory of glusterd', parsePath, '/var/lib/glusterd')
 		.option(
 			'--address <name>',
-			'how the other nodes reach this one (default: what glusterd tells)',
+			'name or IP address by which other nodes reach this node (default: the name that glusterd uses)',
 			parseAddress,
 		);
 
 const addTimes = (command: Command): Command =>
 	command
-		.option('--read-deadline <s>', 'of reading and looking (default: --deadline)', parseSeconds(0.1, 600))
-		.option('--write-deadline <s>', 'of changes (default: --deadline)', parseSeconds(0.1, 600))
-		.option('--lock-deadline <s>', 'of waiting for a lock; 0: for ever', parseSeconds(0, 86_400), 0)
-		.option('--write-wait <s>', 'how long a write waits for a change or repair', parseSeconds(0, 60), 8)
-		.option('--deadline <s>', 'longest duration of a file operation', parseSeconds(0.1, 600), 10)
-		.option('--attr-timeout <s>', 'how long the kernel keeps attributes', parseSeconds(0, 3600), 0.8)
-		.option('--entry-timeout <s>', 'how long the kernel keeps names', parseSeconds(0, 3600), 0.8)
-		.option('--workers <n>', 'threads that serve files', parseCount(2, 128), 8);
+		.option(
+			'--read-deadline <s>',
+			'timeout of read-only operations, in seconds (default: --deadline)',
+			parseSeconds(0.1, 600),
+		)
+		.option(
+			'--write-deadline <s>',
+			'timeout of write operations, in seconds (default: --deadline)',
+			parseSeconds(0.1, 600),
+		)
+		.option(
+			'--lock-deadline <s>',
+			'timeout of waiting for a file lock, in seconds; 0 means none',
+			parseSeconds(0, 86_400),
+			0,
+		)
+		.option(
+			'--write-wait <s>',
+			'seconds that a write waits for a reconfiguration or remount to finish',
+			parseSeconds(0, 60),
+			8,
+		)
+		.option('--deadline <s>', 'timeout of file operations, in seconds', parseSeconds(0.1, 600), 10)
+		.option(
+			'--attr-timeout <s>',
+			'seconds that the kernel caches file attributes',
+			parseSeconds(0, 3600),
+			0.8,
+		)
+		.option('--entry-timeout <s>', 'seconds that the kernel caches name lookups', parseSeconds(0, 3600), 0.8)
+		.option('--workers <n>', 'number of threads that serve file operations', parseCount(2, 128), 8);
 
 const addKeeping = (command: Command): Command =>
 	command
 		.option(
 			'--mirror-limit <mib>',
-			'content that this node keeps for reading without quorum',
+			'size limit in MiB of the local mirror, which serves reads without quorum',
 			parseCount(1, 65_536),
 			256,
 		)
 		.option(
 			'--split-brain <policy>',
-			"the version that stays where versions can't decide: most (servers), newest, ask",
+			'which of two conflicting versions wins: most (held by most servers), newest, or ask (resolve manually)',
 			parseWord(SPLIT_BRAIN_POLICIES),
 			'most',
 		)
 		.option(
 			'--quarantine-days <n>',
-			'how long versions that lost in a split brain are kept',
+			'days to retain the losing versions of a split brain',
 			parseCount(1, 36_500),
 			90,
 		)
-		.option('--quarantine-limit <mib>', 'how much of them is kept', parseCount(1, 65_536), 256)
+		.option('--quarantine-limit <mib>', 'size limit of the quarantine, in MiB', parseCount(1, 65_536), 256)
 		.option(
 			'--page-changes <kind>',
-			'changes on the status page: plain (no paths, no users), names, none',
+			'recent changes on the status page: plain (without paths and users), names (with them), or none',
 			parseWord(PAGE_CHANGES),
 			'plain',
 		)
 		.option(
 			'--watchers <on|off>',
-			'tell programs that watch files (inotify) what other nodes change',
+			'raise inotify events for changes made on other nodes',
 			parseWord(['on', 'off']),
 			'on',
 		);
 
 const addPlugins = (command: Command): Command =>
 	command
-		.option('--plugins <dir>', 'validators and hooks', parsePath, '/etc/hekafs.d')
-		.option('--validator-timeout <s>', 'how long a validator may look at a file', parseSeconds(0.1, 5), 1)
+		.option('--plugins <dir>', 'directory of validators and hooks', parsePath, '/etc/hekafs.d')
+		.option('--validator-timeout <s>', 'timeout of a validator, in seconds', parseSeconds(0.1, 5), 1)
 		.option(
 			'--validator-failure <kind>',
-			'a file whose validator comes to no answer: refuse, or accept',
+			'what to do with a write whose validator gives no result: refuse or accept',
 			parseWord(FAILURE_POLICIES),
 			'refuse',
 		)
@@ -158,17 +193,17 @@ const addPlugins = (command: Command): Command =>
 			DEFAULT_VALIDATOR_USER,
 		);
 
-/** The program hekafsd with its flags. */
+/** Creates the commander program for hekafsd. */
 export const daemonCommand = (): Command =>
 	[addPlaces, addTimes, addKeeping, addPlugins]
 		.reduce((command, add) => add(command), new Command('hekafsd'))
 		.option(
 			'--config <file>',
-			'the configuration file (default: HEKAFS_CONFIG, else /etc/hekafs.conf if it exists)',
+			'configuration file (default: HEKAFS_CONFIG, or /etc/hekafs.conf if it exists)',
 			parsePath,
 		)
-		.option('--check-config', 'check all settings, show them and where each comes from, and end')
-		.option('--foreground', 'stay in the foreground (the default)')
-		.option('--daemonize', 'go into the background once the overlay is mounted')
+		.option('--check-config', 'validate the settings, print each value and its origin, and exit')
+		.option('--foreground', 'run in the foreground (the default)')
+		.option('--daemonize', 'run in the background once the filesystem is mounted')
 		.addHelpText('after', EXAMPLES)
 		.allowExcessArguments(false);

@@ -212,7 +212,7 @@ test('wrong arguments: exit code 2, a suggestion, the way to help', async t => {
 		],
 		[['status', '--jsn'], /^hfs_config: unknown option '--jsn'\n {2}Did you mean --json\?/],
 		[['retire', 'a', 'b'], /^hfs_config: too many arguments/],
-		[['init', '--from', ''], /^hfs_config: option '--from <dir>'.*\n {2}A directory is expected/],
+		[['init', '--from', ''], /^hfs_config: option '--from <dir>'.*\n {2}The path must not be empty/],
 		[[], /^Usage: hfs_config/],
 	] as const) {
 		const outcome = await run(...args);

@@ -1,4 +1,4 @@
-/** Flags, environment and configuration file: one precedence, and wrong names and values are answered with the right ones. */
+/** Precedence of flags, environment and configuration file, and the errors for invalid keys and values. */
 import {mkdtemp, rm, writeFile} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -16,7 +16,7 @@ const fileWith = async (t: ExecutionContext, text: string | Uint8Array): Promise
 	return file;
 };
 
-test('a flag counts before the environment, that before the file, that before the default', async t => {
+test('prefers flags to the environment, the environment to the file, and the file to defaults', async t => {
 	const file = await fileWith(t, 'workers = 5\nwrite-wait = 2\n\n# deadline = 99\ndeadline =30\n');
 	const {config, settings} = readSettings(['--workers', '7'], {
 		HEKAFS_CONFIG: file,
@@ -37,16 +37,16 @@ test('a flag counts before the environment, that before the file, that before th
 	t.regex(settingsText(settings), /^workers +7 +--workers$/m);
 });
 
-test('--config counts before HEKAFS_CONFIG, and a file that is named must exist', async t => {
+test('prefers --config to HEKAFS_CONFIG, and requires a named file to exist', async t => {
 	const file = await fileWith(t, 'workers = 5');
 	t.is(readSettings(['--config', file], {HEKAFS_CONFIG: '/nowhere'}).config.workers, 5);
 	t.throws(() => readSettings([], {HEKAFS_CONFIG: '/nowhere/x'}), {
 		code: 'HEKAFS_USAGE',
-		message: /configuration file \/nowhere\/x can't be read/,
+		message: /configuration file \/nowhere\/x cannot be read/,
 	});
 });
 
-test('every setting with a value can stand in the file, and none is without an origin', async t => {
+test('accepts every setting in the file and reports its origin', async t => {
 	const {settings} = readSettings([], {HEKAFS_CONFIG: '/dev/null'});
 	const values: Record<string, string> = {
 		backend: 'local:/b',
@@ -66,7 +66,7 @@ test('every setting with a value can stand in the file, and none is without an o
 	const value = (key: string): string =>
 		values[key] ?? (/port/.test(key) ? '82' : /timeout|deadline|workers/.test(key) ? '4' : `/x/${key}`);
 	const file = await fileWith(t, settings.map(({key}) => `${key} = ${value(key)}\n`).join(''));
-	// A setting of a form that is not known here needs a line in `values`.
+	// A new setting whose value has another format needs an entry in `values`.
 	const read = readSettings([], {HEKAFS_CONFIG: file}).settings;
 	t.deepEqual(
 		read.map(({key, origin}) => [key, origin]),
@@ -80,18 +80,18 @@ const wrong: ReadonlyArray<readonly [text: string, environment: NodeJS.ProcessEn
 	['tls = /etc/hekafs.tls', {}, /:1: the setting 'tls' was removed in version 0\.3: .* Delete this line\./],
 	['foreground = yes', {}, /:1: unknown key 'foreground'/],
 	['config = /x', {}, /:1: unknown key 'config'/],
-	['workers = 1000', {}, /:1: workers '1000' is invalid: A whole number from 2 to 128/],
-	['state = var/lib', {}, /:1: state 'var\/lib' is invalid: An absolute path is expected/],
-	['workers 5', {}, /:1: not a line of the form KEY = VALUE/],
-	['state = "/x"', {}, /:1: the value of state stands in quotes/],
-	['workers = 5\nworkers = 6', {}, /:2: workers stands here again, after line 1/],
+	['workers = 1000', {}, /:1: workers '1000' is invalid: Expected an integer from 2 to 128/],
+	['state = var/lib', {}, /:1: state 'var\/lib' is invalid: Expected an absolute path/],
+	['workers 5', {}, /:1: expected KEY = VALUE/],
+	['state = "/x"', {}, /:1: the value of state must not be quoted/],
+	['workers = 5\nworkers = 6', {}, /:2: duplicate key 'workers' \(first set on line 1\)/],
 	['write-wait = 20', {}, /--write-wait 20 is not shorter than --deadline 10/],
-	['run = /etc/hekafs/run', {}, /--run '\/etc\/hekafs\/run' lies inside --mountpoint/],
+	['run = /etc/hekafs/run', {}, /--run '\/etc\/hekafs\/run' is inside --mountpoint/],
 	['', {HEKAFS_WRITE_WIAT: '5'}, /unknown variable HEKAFS_WRITE_WIAT .*did you mean HEKAFS_WRITE_WAIT\?/],
-	['', {HEKAFS_LISTEN: '8080'}, /^HEKAFS_LISTEN: listen '8080' is invalid: ADDR:PORT is expected/],
+	['', {HEKAFS_LISTEN: '8080'}, /^HEKAFS_LISTEN: listen '8080' is invalid: Expected ADDR:PORT/],
 ];
 for (const [text, environment, message] of wrong)
-	test(`refused: ${JSON.stringify(text)} ${Object.keys(environment).join(' ')}`, async t => {
+	test(`rejects ${JSON.stringify(text)} ${Object.keys(environment).join(' ')}`, async t => {
 		const file = await fileWith(t, text);
 		t.throws(() => readSettings([], {...environment, HEKAFS_CONFIG: file}), {
 			instanceOf: HekafsError,
@@ -100,7 +100,7 @@ for (const [text, environment, message] of wrong)
 		});
 	});
 
-test('all problems are told at once, and one that a flag overrides is told all the same', async t => {
+test('reports all problems at once, including values that a flag overrides', async t => {
 	const file = await fileWith(t, 'workers = 0\nlissten = :1\n\u001B[31m\n');
 	const error = t.throws(() => readSettings(['--workers', '4'], {HEKAFS_CONFIG: file}), {
 		instanceOf: HekafsError,
@@ -110,13 +110,13 @@ test('all problems are told at once, and one that a flag overrides is told all t
 	t.regex(error.remedy ?? '', /hekafsd --check-config/);
 });
 
-test('variables of others are nobody of ours', t => {
+test('ignores HEKAFS_ variables that do not resemble a setting', t => {
 	t.notThrows(() =>
 		readSettings([], {HEKAFS_CONFIG: '/dev/null', HEKAFS_TEST_RUN: 'x', HEKAFS_PATH_OF_HOOK: 'y'}),
 	);
 });
 
-test('a file that is no text or too long is refused', async t => {
+test('rejects a file that is not UTF-8 or is too large', async t => {
 	for (const bytes of [Buffer.from([0xff, 0xfe]), Buffer.alloc(70_000, '#')]) {
 		const file = await fileWith(t, bytes);
 		t.throws(() => readSettings([], {HEKAFS_CONFIG: file}), {
@@ -125,7 +125,7 @@ test('a file that is no text or too long is refused', async t => {
 	}
 });
 
-test('white space, comments and a # in a value', t => {
+test('ignores white space and comment lines, but not a # in a value', t => {
 	t.deepEqual(parseConfigFile('  log=/a b#c \t\r\n#x\n   # y = z\n').entries, [
 		{key: 'log', value: '/a b#c', line: 1},
 	]);

@@ -1,4 +1,4 @@
-/** The flags of hekafsd: defaults, every flag, and what each wrong value is answered with. */
+/** The flags of hekafsd: defaults, parsing, and the error for each invalid value. */
 import {mkdir, mkdtemp, rm, symlink} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -6,11 +6,11 @@ import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {parseDaemonConfig as parse, type DaemonConfig} from '../../../src/settings/config.ts';
 
-/** Without what this machine is configured to. */
+/** Parses flags without reading this machine's configuration file. */
 const parseDaemonConfig = (args: readonly string[]): DaemonConfig =>
 	parse(args, {HEKAFS_CONFIG: '/dev/null'});
 
-test('without flags: the paths and ports of DESIGN', t => {
+test('uses the documented defaults without flags', t => {
 	t.deepEqual(parseDaemonConfig([]), {
 		mountpoint: '/etc/hekafs',
 		backend: {kind: 'gluster'},
@@ -44,7 +44,7 @@ test('without flags: the paths and ports of DESIGN', t => {
 	});
 });
 
-test('every flag is taken over', t => {
+test('parses every flag', t => {
 	const flags =
 		'--mountpoint /m --backend local:/b --state /s --run /r --log /l --listen [::1]:81 --peer-port 82 --brick-port 83 ' +
 		'--brick-dir /d --glusterd-dir /g --address node-1.example --write-wait 0.5 --deadline 2 --attr-timeout 0 ' +
@@ -92,7 +92,7 @@ test('--validator-user rejects a lone UID, an ID out of range and a name that lo
 		);
 });
 
-test('paths become absolute and normal; bricks follow the state', t => {
+test('normalizes paths, and derives the brick directory from --state', t => {
 	const config = parseDaemonConfig(['--state', 'some/../dir/', '--listen', ':0']);
 	t.is(config.state, join(process.cwd(), 'dir'));
 	t.is(config.brickDir, join(process.cwd(), 'dir', 'bricks'));
@@ -107,20 +107,20 @@ const wrong: ReadonlyArray<readonly [flags: string[], message: RegExp, remedy: R
 	],
 	[['--workers'], /^option '--workers <n>' argument missing$/, /hekafsd --help/],
 	[['extra'], /too many arguments/, /hekafsd --help/],
-	[['--listen', '8080'], /'--listen <addr:port>' argument '8080' is invalid$/, /ADDR:PORT is expected/],
+	[['--listen', '8080'], /'--listen <addr:port>' argument '8080' is invalid$/, /Expected ADDR:PORT/],
 	[['--listen', '1.2.3.4:99999'], /99999/, /from 0 to 65535/],
 	[['--listen', '1.2.3.4:'], /--listen/, /from 0 to 65535/],
 	[['--listen', '[1.2.3.4]:80'], /--listen/, /IPv6/],
 	[['--listen', 'a b:80'], /--listen/, /IP address or a host name/],
 	[['--peer-port', '0'], /--peer-port/, /from 1 to 65535/],
 	[['--brick-port', '1e3'], /--brick-port/, /from 1 to 65535/],
-	[['--backend', 'nfs'], /--backend.*'nfs'/, /gluster and local:DIR/],
-	[['--backend', 'local:'], /--backend/, /gluster and local:DIR/],
+	[['--backend', 'nfs'], /--backend.*'nfs'/, /gluster or local:DIR/],
+	[['--backend', 'local:'], /--backend/, /gluster or local:DIR/],
 	[['--state', ''], /--state/, /empty/],
 	[['--state', '/a\nb'], /--state/, /Control characters/],
 	[['--state', `/${'a/'.repeat(3000)}`], /--state/, /3800 bytes/],
 	[['--address', 'a b'], /--address/, /host name/],
-	[['--address', '0.0.0.0'], /--address/, /can not reach/],
+	[['--address', '0.0.0.0'], /--address/, /cannot reach/],
 	[['--write-wait', '-1'], /--write-wait/, /0 to 60/],
 	[['--deadline', '0'], /--deadline/, /0\.1 to 600/],
 	[['--deadline', 'soon'], /--deadline.*'soon'/, /0\.1 to 600/],
@@ -133,18 +133,18 @@ const wrong: ReadonlyArray<readonly [flags: string[], message: RegExp, remedy: R
 	[['--lock-deadline', '-1'], /--lock-deadline/, /0 to 86400/],
 	[['--workers', '1.5'], /--workers/, /2 to 128/],
 	[['--workers', '0x10'], /--workers/, /2 to 128/],
-	[['--foreground', '--daemonize'], /exclude each other/, /one of them/],
-	[['--mountpoint', '/'], /root directory/, /of its own/],
-	[['--mountpoint', '/var/lib/hekafs/mnt'], /lies inside --state/, /outside of \/var\/lib\/hekafs/],
-	[['--run', '/etc/hekafs/run'], /--run '\/etc\/hekafs\/run' lies inside --mountpoint/, /would hide it/],
-	[['--log', '/etc/hekafs'], /--log '\/etc\/hekafs' lies inside --mountpoint/, /./],
+	[['--foreground', '--daemonize'], /mutually exclusive/, /one of them/],
+	[['--mountpoint', '/'], /root directory/, /dedicated directory/],
+	[['--mountpoint', '/var/lib/hekafs/mnt'], /is inside --state/, /outside \/var\/lib\/hekafs/],
+	[['--run', '/etc/hekafs/run'], /--run '\/etc\/hekafs\/run' is inside --mountpoint/, /would hide it/],
+	[['--log', '/etc/hekafs'], /--log '\/etc\/hekafs' is inside --mountpoint/, /./],
 	[['--brick-dir', '/etc/hekafs/../hekafs/b'], /--brick-dir/, /./],
-	[['--backend', 'local:/etc/hekafs'], /--backend '\/etc\/hekafs' lies inside --mountpoint/, /./],
-	[['--backend', 'local:/'], /--mountpoint '\/etc\/hekafs' lies inside --backend '\/'/, /./],
+	[['--backend', 'local:/etc/hekafs'], /--backend '\/etc\/hekafs' is inside --mountpoint/, /./],
+	[['--backend', 'local:/'], /--mountpoint '\/etc\/hekafs' is inside --backend '\/'/, /./],
 	[['--run', `/${'r'.repeat(120)}`], /--run.*too long/, /shorter/],
 ];
 for (const [flags, message, remedy] of wrong)
-	test(`refused: ${flags.join(' ').slice(0, 60)}`, t => {
+	test(`rejects ${flags.join(' ').slice(0, 60)}`, t => {
 		const error = t.throws(() => parseDaemonConfig(flags), {
 			instanceOf: HekafsError,
 			code: 'HEKAFS_USAGE',
@@ -153,14 +153,14 @@ for (const [flags, message, remedy] of wrong)
 		t.regex(error.remedy ?? '', remedy);
 	});
 
-test('a neighbour whose name begins alike is not inside', t => {
+test('accepts a sibling directory whose name starts with that of the mount point', t => {
 	t.is(
 		parseDaemonConfig(['--mountpoint', '/etc/hekafs', '--state', '/etc/hekafs-state']).state,
 		'/etc/hekafs-state',
 	);
 });
 
-test('symlinks in the parents do not hide that one directory lies in another', async t => {
+test('detects nested directories through symlinks in their parents', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-config-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	await mkdir(join(directory, 'state'));
@@ -173,6 +173,6 @@ test('symlinks in the parents do not hide that one directory lies in another', a
 				'--mountpoint',
 				join(directory, 'alias', 'mnt'),
 			]),
-		{code: 'HEKAFS_USAGE', message: /lies inside --state/},
+		{code: 'HEKAFS_USAGE', message: /is inside --state/},
 	);
 });
