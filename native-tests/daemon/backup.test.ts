@@ -149,15 +149,15 @@ nativeTest(NEEDS, 'damaged and hostile archives are refused before anything is c
 		['device.tar', 6, /a character device/],
 		['fifo.tar', 6, /a FIFO/],
 		['hidden.tar', 6, /\.hekafs/],
-		['above.tar', 6, /leads out of the tree.*\.\.\/f/],
-		['absolute.tar', 6, /leads out of the tree/],
-		['way.tar', 6, /behind a symbolic link/],
-		['short.tar', 10, /its end is missing|Unexpected EOF/],
-		['nonsense.tar.zst', 10, /damaged or no archive/],
-		['empty.tar.gz', 10, /damaged or no archive/],
-		['cut.tar.zst', 10, /damaged or no archive/],
-		['flipped.tar.zst', 10, /damaged or no archive/],
-		['missing.tar', 2, /missing\.tar can't be read/],
+		['above.tar', 6, /outside the filesystem.*\.\.\/f/],
+		['absolute.tar', 6, /outside the filesystem/],
+		['way.tar', 6, /through a symbolic link/],
+		['short.tar', 10, /it is truncated|Unexpected EOF/],
+		['nonsense.tar.zst', 10, /damaged or not an archive/],
+		['empty.tar.gz', 10, /damaged or not an archive/],
+		['cut.tar.zst', 10, /damaged or not an archive/],
+		['flipped.tar.zst', 10, /damaged or not an archive/],
+		['missing.tar', 2, /cannot read .*missing\.tar/],
 	] as const) {
 		const refused = await daemon.hfs('restore', at(file), '--delete', '--yes');
 		t.is(refused.exitCode, exitCode, `${file}: ${refused.stdout}${refused.stderr}`);
@@ -183,7 +183,7 @@ nativeTest(NEEDS, 'a backup while somebody writes is refused, or says what chang
 		const file = path.join(daemon.directory, 'busy.tar.zst');
 		const refused = await daemon.hfs('backup', file, '--wait', '1');
 		t.is(refused.exitCode, 6, refused.stdout);
-		t.regex(refused.stderr, /something changed.*"busy"/);
+		t.regex(refused.stderr, /files kept changing.*"busy"/);
 		const taken = await daemon.hfs('backup', file, '--wait', '0', '--any-moment', '--json');
 		t.is(taken.exitCode, 0, taken.stderr);
 		t.like(JSON.parse(taken.stdout), {consistent: false, changed: ['busy']});
@@ -215,7 +215,7 @@ nativeTest(NEEDS, 'no space, no permission, no zstd, the tree itself: said, and 
 			...daemon.hfsCommand('restore', file, '--yes'),
 		]);
 		t.is(unpacking.exitCode, 7, unpacking.stderr);
-		t.regex(unpacking.stderr, /no room to unpack/);
+		t.regex(unpacking.stderr, /not enough space to extract/);
 		t.deepEqual(readdirSync(full), []);
 		t.is(await describe(daemon), before);
 	} finally {
@@ -231,9 +231,9 @@ nativeTest(NEEDS, 'no space, no permission, no zstd, the tree itself: said, and 
 			7,
 			/the program tar is not installed\n.*apt-get install tar/,
 		],
-		[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /can't be written/],
-		[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /lies in the filesystem/],
-		[[], path.join(daemon.directory, 'b.zip'), 2, /no name of an archive/],
+		[[], path.join(daemon.directory, 'nowhere', 'b.tar.gz'), 6, /cannot write/],
+		[[], path.join(daemon.mountpoint, 'b.tar.gz'), 6, /is inside the filesystem/],
+		[[], path.join(daemon.directory, 'b.zip'), 2, /does not have an archive extension/],
 	];
 	for (const [prefix, file, exitCode, says] of cases) {
 		const refused = await daemon.exec([...prefix, ...daemon.hfsCommand('backup', file)]);

@@ -1,6 +1,6 @@
 /**
- * Archives: GNU tar in the POSIX format, with extended attributes, compressed by zstd, by gzip or not at all. Before anything is unpacked,
- * tar's list of the archive is checked for members that it must not have.
+ * Writes, lists and extracts archives with GNU tar: POSIX format with extended attributes, compressed with zstd or
+ * gzip, or uncompressed. The member list is checked for unsafe entries before anything is extracted.
  */
 import {type ChildProcess, spawn} from 'node:child_process';
 import fs, {closeSync, createReadStream, createWriteStream, openSync} from 'node:fs';
@@ -19,7 +19,7 @@ const ENDINGS: ReadonlyArray<readonly [ending: string, compression: Compression]
 	['.tar', 'none'],
 ];
 
-/** The compression that the archive's name stands for; undefined when it is no name of an archive. Pure. */
+/** Derives the compression from a file name; undefined if it has no archive extension. Pure. */
 export const compressionOf = (file: string): Compression | undefined =>
 	ENDINGS.find(([ending]) => file.endsWith(ending))?.[1];
 
@@ -28,27 +28,27 @@ interface Ended {
 	readonly stderr: string;
 }
 
-/** Longer messages help nobody. */
+/** How much of a subprocess's stderr is retained, in characters. */
 const MESSAGES_MAX = 4000;
 
-/** tar's warnings about files that users change or remove while it reads, and about sockets, which it leaves out. */
+/** Matches tar's warnings about files that change or vanish while it reads them, and about sockets, which it skips. */
 const OF_CHANGE =
 	/No such file or directory$|Not a directory$|Too many levels of symbolic links$|Stale file handle$|removed before we read it$|changed as we read it$|padding with zeros$|socket ignored$|Exiting with failure status/;
 
 const firstLines = (stderr: string): string => stderr.trim().split('\n').slice(0, 3).join('; ');
 
 interface Program {
-	/** With `stdin` and `stdout` where they were asked for as pipes. */
+	/** Has `stdin` and `stdout` streams only if pipes were requested. */
 	readonly child: ChildProcess;
 	readonly ended: Promise<Ended>;
 }
 
 const HOW_TO_INSTALL = {
-	zstd: 'Install it: apt-get install zstd. Or take an archive that needs none: FILE.tar.gz',
-	tar: 'Install it: apt-get install tar',
+	zstd: 'Install it with `apt-get install zstd`, or use FILE.tar.gz instead.',
+	tar: 'Install it with `apt-get install tar`.',
 };
 
-/** @param stdin, stdout a pipe or an open file */
+/** Spawns tar or zstd. Each of stdin and stdout is a pipe or an open descriptor. */
 const startProgram = (
 	name: 'tar' | 'zstd',
 	args: readonly string[],
@@ -68,24 +68,24 @@ const startProgram = (
 			reject(
 				new HekafsError(
 					'HEKAFS_PROGRAM_MISSING',
-					`the program ${name} ${missing ? 'is not installed' : "can't be started"}`,
+					`the program ${name} ${missing ? 'is not installed' : 'cannot be started'}`,
 					{...(missing ? {} : {cause: error}), remedy: HOW_TO_INSTALL[name]},
 				),
 			);
 		});
 		child.once('close', code => resolve({code, stderr}));
 	});
-	// A later caller of `ended` gets the error.
+	// Prevents an unhandled rejection; callers that await the promise still get the error.
 	ended.catch(() => undefined);
 	return {child, ended};
 };
 
 const stdinOf = (stream: Writable | null): Writable => {
-	if (stream === null) throw new Error('BUG: a program without the pipe that it was given');
+	if (stream === null) throw new Error('BUG: the subprocess has no stdin pipe');
 	return stream;
 };
 const stdoutOf = (stream: Readable | null): Readable => {
-	if (stream === null) throw new Error('BUG: a program without the pipe that it was given');
+	if (stream === null) throw new Error('BUG: the subprocess has no stdout pipe');
 	return stream;
 };
 
@@ -104,7 +104,7 @@ const ATTRIBUTES = [
 	'--no-selinux',
 	'--numeric-owner',
 ];
-/** Options by which the same tree gives the same bytes, without process numbers and times of reading. */
+/** These options make archives reproducible: pax headers contain no PIDs or access times. */
 const CREATE = [
 	'--create',
 	'--format=pax',
@@ -134,8 +134,8 @@ const EXTRACT = [
 ];
 
 /**
- * Waits for the end of a stream.
- * @returns its error, which may only be the effect of a program that ended
+ * Waits for a pipeline to finish.
+ * @returns Its error, if any. The error may be just a consequence of a subprocess exiting.
  */
 const flowed = async (flow: Promise<void>): Promise<unknown> =>
 	flow.then(
@@ -145,10 +145,10 @@ const flowed = async (flow: Promise<void>): Promise<unknown> =>
 
 interface WriteOptions {
 	readonly root: string;
-	/** From the root, as bytes in latin1; `` is the root. */
+	/** Relative to `root`, with bytes encoded as latin1. The empty string is the root. */
 	readonly paths: readonly string[];
 	readonly compression: Compression;
-	/** An open file; stays open. */
+	/** The output file, which the caller closes. */
 	readonly fd: number;
 	readonly signal: AbortSignal;
 	readonly onBytes: (bytes: number) => void;
@@ -165,7 +165,10 @@ const meter = (onBytes: (bytes: number) => void): Transform => {
 	});
 };
 
-/** For streams over a descriptor of the caller: `pipeline` closes its streams when one fails. */
+/**
+ * Stream options that leave the descriptor open. `autoClose` is not enough, because `pipeline` destroys its streams on
+ * failure.
+ */
 const stayingOpen = (fd: number) =>
 	({
 		fd,
@@ -176,9 +179,9 @@ const stayingOpen = (fd: number) =>
 const isNoSpace = (text: string): boolean => /No space left on device|Disk quota exceeded/.test(text);
 
 /**
- * Writes an archive.
- * @returns tar's messages about files that changed or vanished meanwhile; empty when there are none
- * @throws HekafsError HEKAFS_NO_SPACE, HEKAFS_PROGRAM_MISSING, HEKAFS_PROGRAM_FAILED; the signal's reason
+ * Writes the given paths to an archive, without recursing into directories.
+ * @returns tar's warnings about files that changed or vanished meanwhile; empty if there were none.
+ * @throws HekafsError HEKAFS_NO_SPACE, HEKAFS_PROGRAM_MISSING or HEKAFS_PROGRAM_FAILED; the signal's reason.
  */
 export const writeArchive = async (options: WriteOptions): Promise<string> => {
 	const {root, paths, compression, fd, signal, onBytes} = options;
@@ -187,7 +190,7 @@ export const writeArchive = async (options: WriteOptions): Promise<string> => {
 		const tar = startProgram('tar', ['-C', root, ...CREATE], ['pipe', 'pipe']);
 		programs.push(tar);
 		const list = paths.map(path => `./${path}\0`).join('');
-		// If tar ends early, its own message says why.
+		// If tar exits early, its stderr explains why.
 		void flowed(pipeline(Readable.from([Buffer.from(list, 'latin1')]), stdinOf(tar.child.stdin), {signal}));
 		const read = [stdoutOf(tar.child.stdout), meter(onBytes)] as const;
 		const file = (): Writable => createWriteStream('', stayingOpen(fd));
@@ -207,13 +210,13 @@ export const writeArchive = async (options: WriteOptions): Promise<string> => {
 		const said = packed === undefined || packed.code === 0 ? undefined : packed.stderr;
 		if (isNoSpace(said ?? '') || (error instanceof Error && 'code' in error && error.code === 'ENOSPC'))
 			throw new HekafsError('HEKAFS_NO_SPACE', 'no space for the archive', {
-				remedy: 'Make room there or name another place; what was written of it is removed.',
+				remedy: 'Free some space or choose another location. The partial archive was removed.',
 			});
 		if (said !== undefined)
 			throw new HekafsError('HEKAFS_PROGRAM_FAILED', `zstd failed: ${firstLines(said)}`);
 		if (error instanceof Error) throw error;
-		// 1: some files have changed; 2: some have vanished, too, or can't be read.
-		// The last line may be cut off.
+		// Exit code 1: files changed. Exit code 2: files vanished or are unreadable. The last line of stderr may be
+		// truncated.
 		const lines = stderr.split('\n').slice(0, -1);
 		const fault = lines.find(line => !OF_CHANGE.test(line));
 		if (code !== null && code <= 2 && fault === undefined) return firstLines(stderr);
@@ -224,16 +227,17 @@ export const writeArchive = async (options: WriteOptions): Promise<string> => {
 };
 
 const damaged = (file: string, detail: string): HekafsError =>
-	new HekafsError('HEKAFS_STATE_INVALID', `${file} is damaged or no archive: ${detail}`, {
-		remedy: 'Nothing was changed. Take another archive.',
+	new HekafsError('HEKAFS_STATE_INVALID', `${file} is damaged or not an archive: ${detail}`, {
+		remedy: 'Nothing was changed. Use another archive.',
 	});
 
-/** tar writes this after the last member. Without the check, an archive that was cut off between two members would pass as complete. */
+/** The end-of-archive marker. tar itself accepts an archive that is truncated between two members. */
 const END_MARK = Buffer.alloc(1024);
 
 /**
- * Writes to a program that may end earlier, as tar does at the end mark. The rest is still read, so that the checksum of the whole archive
- * is compared. The program's own message says what failed.
+ * Wraps the stdin of a subprocess that may exit early, as tar does at the end-of-archive marker. The remaining input
+ * is still consumed, so that the decompressor verifies its checksum. Write errors are ignored; the subprocess reports
+ * its own failure.
  */
 const feeding = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable => {
 	stdin.on('error', () => undefined);
@@ -247,7 +251,7 @@ const feeding = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable =>
 			stdin.end();
 			done();
 		},
-		// A stream before it in the pipe has failed, so nothing more will come.
+		// An upstream stream failed, so no more input will arrive.
 		destroy(error, done) {
 			stdin.destroy();
 			done(error);
@@ -256,8 +260,8 @@ const feeding = (stdin: Writable, onBytes: (bytes: Buffer) => void): Writable =>
 };
 
 /**
- * Reads the archive through tar.
- * @returns tar's output
+ * Decompresses an archive and pipes it through tar.
+ * @returns The stdout of tar, as latin1.
  */
 const readThrough = async (
 	file: string,
@@ -269,7 +273,7 @@ const readThrough = async (
 	try {
 		fd = openSync(file, 'r');
 	} catch (error) {
-		throw new HekafsError('HEKAFS_USAGE', `${file} can't be read`, {cause: error});
+		throw new HekafsError('HEKAFS_USAGE', `cannot read ${file}`, {cause: error});
 	}
 	const programs: Program[] = [];
 	const parts: Buffer[] = [];
@@ -296,15 +300,15 @@ const readThrough = async (
 			Ended?,
 		];
 		if (isNoSpace(ended.stderr))
-			throw new HekafsError('HEKAFS_NO_SPACE', `no room to unpack ${file}`, {
+			throw new HekafsError('HEKAFS_NO_SPACE', `not enough space to extract ${file}`, {
 				remedy:
-					'It is unpacked below TMPDIR (else /var/tmp); make room there, or set TMPDIR. Nothing was changed.',
+					'Nothing was changed. Free some space in TMPDIR (default /var/tmp), or set TMPDIR to another directory.',
 			});
 		if (unpacked !== undefined && unpacked.stderr !== '') throw damaged(file, firstLines(unpacked.stderr));
 		if (error instanceof Error) throw damaged(file, error.message);
-		// Our own backups cause no messages of tar.
+		// tar prints no warnings for an intact HekaFS backup.
 		if (ended.code !== 0 || ended.stderr !== '') throw damaged(file, firstLines(ended.stderr));
-		if (!tail.equals(END_MARK)) throw damaged(file, 'its end is missing');
+		if (!tail.equals(END_MARK)) throw damaged(file, 'it is truncated');
 		return Buffer.concat(parts).toString('latin1');
 	} finally {
 		await endPrograms(programs);
@@ -313,8 +317,8 @@ const readThrough = async (
 };
 
 /**
- * The members of the archive, one a line. Reads the whole archive.
- * @throws HekafsError HEKAFS_STATE_INVALID when it is damaged
+ * Lists the members of an archive as lines of `tar --list --verbose`. Reads the whole archive.
+ * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_USAGE if it cannot be opened.
  */
 export const listArchive = async (
 	file: string,
@@ -323,7 +327,10 @@ export const listArchive = async (
 ): Promise<readonly string[]> =>
 	(await readThrough(file, compression, LIST, signal)).split('\n').filter(line => line !== '');
 
-/** Unpacks into an empty directory. @throws HekafsError HEKAFS_STATE_INVALID, HEKAFS_NO_SPACE */
+/**
+ * Extracts an archive into an empty directory.
+ * @throws HekafsError HEKAFS_NO_SPACE, and the errors of `listArchive`.
+ */
 export const unpackArchive = async (
 	file: string,
 	compression: Compression,
@@ -333,7 +340,7 @@ export const unpackArchive = async (
 	await readThrough(file, compression, [...EXTRACT, '-C', directory], signal);
 };
 
-/** `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`; of devices in place of the size: `1,3`. */
+/** Matches `-rw-r--r-- 0/0 12 2026-01-02 03:04:05.678 ./name`. A device has `1,3` in place of the size. */
 const MEMBER_LINE = /^(.)\S* +\d+\/\d+ +[\d,]+ \d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? (.*)$/s;
 
 const KINDS_REFUSED: Readonly<Record<string, string>> = {
@@ -351,35 +358,40 @@ const isSafeName = (name: string): boolean => {
 	return name !== '' && !name.startsWith('/') && !parts.includes('..') && parts[0] !== HIDDEN;
 };
 
-/** @returns what is wrong with the line's member, as a sentence; undefined when nothing is */
+/** Describes why a member must not be restored; undefined if it is safe. */
 const problemOf = (line: string): string | undefined => {
 	const [, type = '', rest = ''] = MEMBER_LINE.exec(line) ?? [];
 	const named = rest.slice(0, 200);
-	if (GLUSTER_META_MEMBER.test(rest)) return `a name in .meta, which is reserved by GlusterFS: ${named}`;
+	if (GLUSTER_META_MEMBER.test(rest)) return `a path in .meta, which is reserved by GlusterFS: ${named}`;
 	switch (type) {
 		case '-':
 		case 'd':
-			return isSafeName(rest) ? undefined : `a name that leads out of the tree or into .hekafs: ${named}`;
+			return isSafeName(rest) ? undefined : `a path outside the filesystem or inside .hekafs: ${named}`;
 		case 'h':
-			// Its target is a member, too.
+			// The target of a hard link is also a member, so the same rules apply.
 			return rest.split(' link to ').every(isSafeName)
 				? undefined
-				: `a link that leads out of the tree: ${named}`;
+				: `a hard link outside the filesystem: ${named}`;
 		case 'l':
-			// The target of a symbolic link may be anything, since the link is only stored.
-			return isSafeName(rest.split(' -> ')[0]!) ? undefined : `a name that leads out of the tree: ${named}`;
+			// A symlink may have any target, because it is never followed.
+			return isSafeName(rest.split(' -> ')[0]!)
+				? undefined
+				: `a symbolic link outside the filesystem: ${named}`;
 		default:
-			return `${KINDS_REFUSED[type] ?? 'something of an unknown kind'}: ${named}`;
+			return `${KINDS_REFUSED[type] ?? 'an entry of unknown type'}: ${named}`;
 	}
 };
 
-/** The name of a symbolic link; undefined for any other member. */
+/** Returns the name of a symlink member; undefined for other members. */
 const linkOf = (line: string): string | undefined => {
 	const [, type, rest = ''] = MEMBER_LINE.exec(line) ?? [];
 	return type === 'l' ? rest.split(' -> ')[0] : undefined;
 };
 
-/** @param lines of `listArchive` */
+/**
+ * Describes each member that must not be restored: special files, reserved names, and paths that escape the root.
+ * @param lines The result of `listArchive`.
+ */
 export const membersProblems = (lines: readonly string[]): readonly string[] => {
 	const links = lines.flatMap(line => linkOf(line) ?? []);
 	const behind = (line: string): boolean => {
@@ -388,6 +400,6 @@ export const membersProblems = (lines: readonly string[]): readonly string[] => 
 	};
 	const isBehindLink = links.length === 0 ? (): boolean => false : behind;
 	return lines.flatMap(
-		line => problemOf(line) ?? (isBehindLink(line) ? [`a name behind a symbolic link: ${line}`] : []),
+		line => problemOf(line) ?? (isBehindLink(line) ? [`a path through a symbolic link: ${line}`] : []),
 	);
 };

@@ -1,4 +1,4 @@
-/** Takes a backup: an archive of the whole tree as of one moment, or a refusal. */
+/** Creates a point-in-time backup of the whole filesystem. */
 import {closeSync, fsyncSync, linkSync, lstatSync, openSync, renameSync, rmSync, statSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -7,71 +7,73 @@ import {type Compression, compressionOf, writeArchive} from './archive.ts';
 import {differing, type ScannedFile, innermost, type TreeScan, lookAt} from './scan.ts';
 
 /**
- * The rest between a look and the reading, and before the next look. It is longer than the private mount's kernel side keeps attributes
- * (0.2 s, ADR-0017), and than the resolution of time stamps.
+ * Delay between each scan and the archiving. It exceeds both the private mount's attribute timeout (0.2 s, ADR-0017)
+ * and the timestamp resolution.
  */
 const SETTLE_MS = 300;
-/** A member's header in tar, and the rest of its last block. */
+/** Estimated overhead per member: the tar header and the padding of the last block. */
 const MEMBER_BYTES = 1024;
 
 export interface BackupResult {
 	readonly file: string;
 	readonly entries: number;
-	/** Of content. */
+	/** Total size of the file contents. */
 	readonly bytes: number;
 	readonly archiveBytes: number;
-	/** The moment that the archive shows, ISO 8601. */
+	/** The point in time that the archive represents, in ISO 8601. */
 	readonly asOf: string;
-	/** Whether the whole archive is as of one moment. */
+	/** Whether no file changed while the archive was written. */
 	readonly consistent: boolean;
-	/** The paths that changed meanwhile, without the directories above them. */
+	/** The paths that changed meanwhile, without their parent directories. */
 	readonly changed: readonly string[];
-	/** FIFOs, sockets and devices: archives hold none. */
+	/** FIFOs, sockets and devices, which are never archived. */
 	readonly leftOut: readonly string[];
 }
 
 export interface TakeOptions {
 	readonly root: string;
-	/** Must not exist; its name stands for the compression. */
+	/** Must not exist. Its extension selects the compression. */
 	readonly file: string;
-	/** How long to repeat the reading when something changes meanwhile. */
+	/** How long to retry if files change during the backup. */
 	readonly waitMs: number;
-	/** Whether to keep the last reading after that, although it is not as of one moment. */
+	/** Whether to accept the last attempt after `waitMs`, even if it is inconsistent. */
 	readonly anyMoment: boolean;
 	readonly signal: AbortSignal;
 	readonly progress: (text: string, done?: number, total?: number) => void;
 }
 
-/** How often progress is reported. */
 const TELL_EVERY_MS = 500;
 
-/** @returns a function that reports, now and then, how much was read */
+/** Creates a rate-limited callback that reports the number of bytes archived. */
 const telling = (progress: TakeOptions['progress'], total: number): ((bytes: number) => void) => {
 	let nextMs = 0;
 	const mebibytes = (bytes: number): number => Math.round(bytes / (1 << 20));
 	return bytes => {
 		if (performance.now() < nextMs) return;
 		nextMs = performance.now() + TELL_EVERY_MS;
-		progress('reading the tree, MiB', mebibytes(Math.min(bytes, total)), mebibytes(total));
+		progress('archiving files (MiB)', mebibytes(Math.min(bytes, total)), mebibytes(total));
 	};
 };
 
-const ADVICE = 'Archives are FILE.tar.zst, FILE.tar.gz or FILE.tar.';
+const ADVICE = 'Use a name that ends in .tar.zst, .tar.gz or .tar.';
 
-/** @throws HekafsError HEKAFS_REFUSED when there is something of that name */
+/** @throws HekafsError HEKAFS_REFUSED if the path exists. */
 const requireFree = (file: string): void => {
 	if (lstatSync(file, {throwIfNoEntry: false}) === undefined) return;
-	throw new HekafsError('HEKAFS_REFUSED', `${file} exists`, {
-		remedy: 'Choose another name, for instance with the date: /root/hekafs-$(date +%F).tar.zst',
+	throw new HekafsError('HEKAFS_REFUSED', `${file} already exists`, {
+		remedy: 'Choose another name, for example with the date: /root/hekafs-$(date +%F).tar.zst',
 	});
 };
 
-/** Gives the finished archive its name, never over a file that has appeared meanwhile. @throws as `requireFree` */
+/**
+ * Moves the finished archive to its final name, without overwriting a file that was created meanwhile.
+ * @throws HekafsError HEKAFS_REFUSED if the name is taken.
+ */
 const publish = (part: string, file: string): void => {
 	try {
 		linkSync(part, file);
 	} catch {
-		// The name is taken, or the filesystem has no hard links, as FAT.
+		// Either the name is taken, or the filesystem (FAT, for example) has no hard links.
 		requireFree(file);
 		renameSync(part, file);
 	}
@@ -81,10 +83,10 @@ const publish = (part: string, file: string): void => {
 const checkTarget = (root: string, file: string): Compression => {
 	const compression = compressionOf(file);
 	if (compression === undefined)
-		throw new HekafsError('HEKAFS_USAGE', `'${file}' is no name of an archive`, {remedy: ADVICE});
+		throw new HekafsError('HEKAFS_USAGE', `'${file}' does not have an archive extension`, {remedy: ADVICE});
 	if (path.resolve(file).startsWith(`${root}/`))
-		throw new HekafsError('HEKAFS_REFUSED', `${file} lies in the filesystem that is to be backed up`, {
-			remedy: 'Name a file outside of it, best on another machine.',
+		throw new HekafsError('HEKAFS_REFUSED', `${file} is inside the filesystem that is being backed up`, {
+			remedy: 'Choose a location outside it, preferably on another machine.',
 		});
 	requireFree(file);
 	return compression;
@@ -94,22 +96,21 @@ const openPart = (part: string, file: string): number => {
 	try {
 		return openSync(part, 'wx', 0o600);
 	} catch (error) {
-		throw new HekafsError('HEKAFS_REFUSED', `${file} can't be written`, {
+		throw new HekafsError('HEKAFS_REFUSED', `cannot write ${file}`, {
 			cause: error,
-			remedy: 'Name a file in a directory that exists and can be written to.',
+			remedy: 'Choose a file in an existing, writable directory.',
 		});
 	}
 };
 
-/** Whether the file goes into the archive. */
 const isKept = ({kind}: ScannedFile): boolean => kind !== 'other';
 
 const bytesOf = (look: TreeScan): number =>
 	[...look.values()].reduce((sum, {kind, size}) => sum + (kind === 'file' ? size : 0), 0);
 
 /**
- * One reading between two looks.
- * @returns the paths that differ in the second one
+ * Makes one attempt: scans the tree, archives it, and scans it again.
+ * @returns The first scan, and the paths that differ in the second.
  */
 const attempt = async (
 	{root, signal, progress}: TakeOptions,
@@ -117,7 +118,7 @@ const attempt = async (
 	part: string,
 	file: string,
 ): Promise<{readonly look: TreeScan; readonly changed: readonly string[]; readonly asOfMs: number}> => {
-	progress('looking at the tree');
+	progress('scanning files');
 	const look = await lookAt(root, {signal});
 	await delay(SETTLE_MS, undefined, {signal});
 	const asOfMs = Date.now();
@@ -131,11 +132,11 @@ const attempt = async (
 		closeSync(fd);
 	}
 	await delay(SETTLE_MS, undefined, {signal});
-	progress('looking whether it has changed');
+	progress('checking for concurrent changes');
 	const changed = innermost(differing(look, await lookAt(root, {signal}))).map(name => name || '/');
 	if (complaint !== '' && changed.length === 0)
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', `tar failed: ${complaint}`, {
-			remedy: 'Can the filesystem be read? Look with: hfs_config status',
+			remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 		});
 	return {look, changed, asOfMs};
 };
@@ -150,8 +151,10 @@ const syncFile = (file: string): void => {
 };
 
 /**
- * Takes a backup. When the looks before and after the reading are equal, the archive is the tree as it was all that time.
- * @throws HekafsError HEKAFS_BUSY when the tree changes all the time; HEKAFS_NO_SPACE, HEKAFS_REFUSED, HEKAFS_USAGE, HEKAFS_PROGRAM_…
+ * Creates a backup. The archive is consistent if the scans before and after writing it are equal; otherwise it is
+ * written again.
+ * @throws HekafsError HEKAFS_BUSY if files keep changing for `waitMs`; HEKAFS_USAGE or HEKAFS_REFUSED for a bad
+ *   target; the errors of `writeArchive`.
  */
 export const takeBackup = async (options: TakeOptions): Promise<BackupResult> => {
 	const {file, root, waitMs, anyMoment, signal} = options;
@@ -168,10 +171,10 @@ export const takeBackup = async (options: TakeOptions): Promise<BackupResult> =>
 			if (changed.length > 0 && !anyMoment)
 				throw new HekafsError(
 					'HEKAFS_BUSY',
-					`something changed during each of ${attempts} readings, last ${JSON.stringify(changed[0])}: there is no moment of which the backup could be`,
+					`no consistent backup after ${attempts} ${attempts === 1 ? 'attempt' : 'attempts'}: files kept changing, most recently ${JSON.stringify(changed[0])}`,
 					{
 						remedy:
-							'See who writes (hfs_config log --follow) and let them pause, try longer (--wait), or take it with --any-moment: then files may be of different moments, and those that changed may be torn.',
+							'Find the writer with `hfs_config log --follow` and pause it, or retry for longer with --wait. --any-moment accepts an inconsistent backup, in which changed files may be torn.',
 					},
 				);
 			signal.throwIfAborted();

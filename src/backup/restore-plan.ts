@@ -1,35 +1,38 @@
-/** Compares an unpacked archive with the tree, and plans the changes of a restore. Pure. */
+/** Compares an extracted archive with the current tree, and plans the actions of a restore. Pure. */
 import {type ScannedFile, type FileKind} from './scan.ts';
 
 export interface DigestedFile extends ScannedFile {
-	/** Extended attributes and the content or target, as one text for comparison. */
+	/** Covers the extended attributes and the content or symlink target. */
 	readonly digest: string;
 }
 export type Tree = ReadonlyMap<string, DigestedFile>;
 
-/** `make`: it is not there; `replace`: it is different; `adjust`: a directory's attributes; `remove`: it is not in the archive. */
+/**
+ * `make`: create a missing entry. `replace`: overwrite a different one. `adjust`: set a directory's attributes.
+ * `remove`: delete an entry that is not in the archive.
+ */
 type What = 'make' | 'replace' | 'adjust' | 'remove';
 
 export interface RestoreAction {
 	readonly what: What;
 	readonly path: string;
 	readonly kind: FileKind;
-	/** Another path of the archive that is the same file: a hard link. */
+	/** The path to which this entry is hard-linked in the archive, if any. */
 	readonly linkOf: string | undefined;
 }
 
 export interface RestorePlan {
-	/** In the order in which they are made. */
+	/** In execution order. */
 	readonly changes: readonly RestoreAction[];
 	/** The number of entries that need no change. */
 	readonly same: number;
-	/** Paths of the tree that are not in the archive and stay. */
+	/** Paths that are not in the archive and will not be removed. */
 	readonly extra: readonly string[];
-	/** Directories at paths where the archive has something else. They are removed only when entries that are not in the archive are. */
+	/** Directories at paths where the archive has a non-directory. Empty with `remove`, which deletes them. */
 	readonly inTheWay: readonly string[];
 }
 
-/** @param isRoot its time also changes with the machinery's hidden directory */
+/** @param isRoot Ignore the mtime, which also changes with the internal `.hekafs` directory. */
 const sameAttributes = (a: DigestedFile, b: DigestedFile, isRoot = false): boolean =>
 	a.kind === b.kind &&
 	a.uid === b.uid &&
@@ -43,14 +46,14 @@ const parentsOf = (path: string): string[] => {
 	return parts.slice(1).map((_, i) => parts.slice(0, i + 1).join('/'));
 };
 
-/** The changes for files and everything else that is no directory, and how many need none. */
+/** Plans the actions for all non-directories, preserving hard links, and counts the unchanged ones. */
 const placeFiles = (
 	archive: Tree,
 	tree: Tree,
 ): {readonly changes: readonly RestoreAction[]; readonly same: number} => {
-	/** For each file of the archive: its first path, and whether a new file is written there. */
+	/** By inode number in the archive: the first path of that inode, and whether it is rewritten. */
 	const first = new Map<bigint, {readonly path: string; readonly anew: boolean}>();
-	/** For each file of the tree: the file of the archive that it matches. */
+	/** Maps an inode of the current tree to the inode of the archive that it matches. */
 	const claimed = new Map<bigint, bigint>();
 	const changes: RestoreAction[] = [];
 	let same = 0;
@@ -75,9 +78,10 @@ const placeFiles = (
 };
 
 /**
- * @param archive the entries of the archive, with inode numbers that show hard links
- * @param tree the present entries
- * @param remove whether entries that are not in the archive are removed
+ * Computes the actions that make the current tree match an archive.
+ * @param archive The entries of the archive. Equal inode numbers indicate hard links.
+ * @param tree The current entries.
+ * @param remove Whether to delete entries that are not in the archive.
  */
 export const planRestore = (archive: Tree, tree: Tree, remove: boolean): RestorePlan => {
 	const missing = [...tree.keys()].filter(path => !archive.has(path));

@@ -1,6 +1,6 @@
 /**
- * Restores an archive into the tree. The archive is checked as a whole, the changes are shown, the present tree is saved, then the changes
- * are made. Each file is written beside its place and then renamed into it.
+ * Restores an archive. The whole archive is validated and extracted first, so that the caller can show the plan and
+ * back up the current tree. Each file is written under a temporary name and then renamed into place.
  */
 import {createHash} from 'node:crypto';
 import * as fs from 'node:fs';
@@ -30,8 +30,8 @@ const UNPACK_PREFIX = 'hekafs-restore-';
 const UNPACK_NAME = /^hekafs-restore-(\d+)-[^/]{6}$/;
 
 /**
- * Whether the directory is ours, and its process has ended. If another process has that number by now, the directory stays until the next
- * restore.
+ * Whether a directory was left by a restore whose process has exited. If the PID was reused, a later restore removes
+ * it.
  */
 const isLeftDirectory = (parent: string, name: string): boolean => {
 	const pid = UNPACK_NAME.exec(name)?.[1];
@@ -40,13 +40,16 @@ const isLeftDirectory = (parent: string, name: string): boolean => {
 	return found?.isDirectory() === true && found.uid === process.geteuid?.();
 };
 
-/** In the directory that only its owner can enter: unpacking gives this one the mode of the archived tree. */
+/**
+ * Extraction goes into this subdirectory, because tar gives it the mode of the archived root. Its parent stays
+ * private.
+ */
 const TREE = 'tree';
 
 /**
- * Makes a directory of mode 0700 below `parent`, and TREE in it to unpack an archive in. Removes those that killed restores have left there, since they
- * hold the cluster's secrets.
- * @throws the system error
+ * Creates a private (0700) directory that contains an empty TREE. First removes the directories of killed restores,
+ * which hold the cluster's secrets.
+ * @throws The system error.
  */
 const makeUnpackDirectory = (parent: string): string => {
 	for (const name of readdirSync(parent))
@@ -92,9 +95,9 @@ const digestOf = (full: Buffer, {kind}: ScannedFile): string => {
 };
 
 /**
- * Adds content and extended attributes to a tree, so that two trees can be compared.
- * @param only the paths that need a digest; the others get an empty one
- * @throws HekafsError HEKAFS_REFUSED when something can't be read
+ * Adds digests of content and extended attributes to a scan, so that two trees can be compared.
+ * @param needsDigest Selects the paths to read. The others get an empty digest.
+ * @throws HekafsError HEKAFS_REFUSED if a file cannot be read.
  */
 const digested = (
 	root: string,
@@ -109,9 +112,9 @@ const digested = (
 		try {
 			tree.set(path, {...entry, digest: only(path) ? digestOf(full, entry) : ''});
 		} catch (error) {
-			throw new HekafsError('HEKAFS_REFUSED', `${full.toString()} can't be read`, {
+			throw new HekafsError('HEKAFS_REFUSED', `cannot read ${full.toString()}`, {
 				cause: error,
-				remedy: 'Did somebody remove it just now? Try again; look with: hfs_config status',
+				remedy: 'The file may have just been removed. Check `hfs_config status`, then try again.',
 			});
 		}
 	}
@@ -120,13 +123,13 @@ const digested = (
 
 const TEMPORARY = '.hekafs-restore.';
 
-/** A name for use beside the file. A restore that was cut off leaves one, which the next restore uses again. */
+/** Derives a temporary name from the path, so that a rerun reuses the file that an interrupted restore left behind. */
 const temporaryFor = (path: string): string =>
 	`${TEMPORARY}${createHash('sha256').update(path, 'latin1').digest('hex').slice(0, 16)}`;
 
 const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
 
-/** Plans to remove what restores that were cut off have left, whatever else stays. */
+/** Extends a plan to remove the temporary files of interrupted restores, even if other extra files are preserved. */
 const withoutLeftOvers = ({changes, extra, ...plan}: RestorePlan): RestorePlan => {
 	const isLeftOver = (path: string): boolean => path.slice(path.lastIndexOf('/') + 1).startsWith(TEMPORARY);
 	const removals = extra
@@ -153,16 +156,19 @@ const copyContent = (from: Buffer, to: number): void => {
 	}
 };
 
-/** @throws Error ESTALE when the open file or directory is another one */
+/**
+ * Checks that a descriptor refers to the expected inode.
+ * @throws Error ESTALE if it does not.
+ */
 export const requireSame = (fd: number, ino: bigint): void => {
 	if (BigInt.asUintN(64, fs.fstatSync(fd, {bigint: true}).ino) !== ino)
-		throw systemError('ESTALE', 'somebody has put another directory there');
+		throw systemError('ESTALE', 'the directory was replaced concurrently');
 };
 
-/** The inode number of what has that name. */
+/** Returns the inode number of a path, without following a final symlink. */
 export const inoAt = (full: Buffer): bigint => BigInt.asUintN(64, lstatSync(full, {bigint: true}).ino);
 
-/** Extended attributes, owner, mode and time of an open file or directory, exactly those of `from`. */
+/** Sets the extended attributes, owner, mode and mtime of an open file or directory to exactly those of `from`. */
 const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: ScannedFile): void => {
 	fs.fchownSync(fd, uid, gid);
 	const source = fs.openSync(from, fs.constants.O_RDONLY | fs.constants.O_NOFOLLOW);
@@ -175,14 +181,15 @@ const giveAttributes = (fd: number, from: Buffer, {uid, gid, mode, mtime}: Scann
 	} finally {
 		fs.closeSync(source);
 	}
-	// After the owner, since changing that clears the set-id bits.
+	// chown(2) clears the set-user-ID and set-group-ID bits, so the mode is set afterwards.
 	fs.fchmodSync(fd, mode);
 	checkResult('utimensat', futimens(fd, mtime, mtime));
 };
 
 /**
- * Gives a directory the attributes of `from`, of which `entry` tells some.
- * @param ino its inode number. A user who may rename it could put another user's directory in its place, and get this owner and mode
+ * Sets a directory's extended attributes from the path `from`, and its owner, mode and mtime from `entry`.
+ * @param ino The expected inode number. Without it, a user could swap in another user's directory and have it chowned.
+ * @throws Error ESTALE if the directory was replaced; other system errors.
  */
 export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: ScannedFile): void => {
 	const fd = fs.openSync(full, fs.constants.O_RDONLY | fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
@@ -195,38 +202,40 @@ export const adjustDirectory = (full: Buffer, ino: bigint, from: Buffer, entry: 
 };
 
 interface ApplyOptions {
-	/** The directory with the unpacked archive. */
+	/** The directory that contains the extracted archive. */
 	readonly from: string;
 	readonly root: string;
 	readonly archive: Tree;
-	/** The tree as it was when the changes were planned. */
+	/** The tree at the time of planning. */
 	readonly tree: TreeScan;
 	readonly signal: AbortSignal;
 	readonly progress: (text: string, done: number, total: number) => void;
 }
 
 /**
- * Errors after which a file stays and the restore goes on. A file that was changed after the plan was made is in no backup. A validator
- * refuses with EINVAL or EFBIG.
+ * Errors that skip one file instead of aborting the restore. EEXIST and ENOTEMPTY mean a change after planning, which
+ * no backup contains. EINVAL and EFBIG mean a rejection by a validator.
  */
 const STAYS = ['EEXIST', 'ENOTEMPTY', 'EINVAL', 'EFBIG'];
 
+/** Executes restore actions, skipping entries that were changed after planning. */
 class Apply {
 	readonly #o: ApplyOptions;
 	readonly #now = Buffer.alloc(STATX_SIZE);
 	readonly #left = new Set<string>();
-	/** Inode numbers of the directories that were made, by path. */
+	/** Inode numbers of the created directories, by path. */
 	readonly #made = new Map<string, bigint>();
 
 	constructor(options: ApplyOptions) {
 		this.#o = options;
 	}
 
-	/** Paths at which others have changed something meanwhile. It stays. */
+	/** The paths that were not restored. */
 	get left(): readonly string[] {
 		return [...this.#left];
 	}
 
+	/** Executes one action, or records its path as skipped. */
 	change(change: RestoreAction): void {
 		const {path, kind, what, linkOf} = change;
 		const isKept = linkOf === undefined || !this.#left.has(linkOf);
@@ -235,7 +244,7 @@ class Apply {
 			if (isKept && (isAdded || this.#isUnchanged(path))) this.#change(change);
 			else this.#left.add(path);
 		} catch (error) {
-			// The directory in which it was has gone, too.
+			// The parent directory was removed too.
 			if (what === 'remove' && isCode(error, 'ENOENT')) return;
 			const isBelowLeft = isCode(error, 'ENOTDIR') && this.#left.has(parentOf(path));
 			if (!isBelowLeft && !isCode(error, ...STAYS)) throw error;
@@ -252,14 +261,14 @@ class Apply {
 		const {full} = place;
 		if (kind === 'directory') {
 			if (what === 'replace') fs.unlinkSync(full);
-			// Only root can enter before the attributes are set, which comes last.
+			// A new directory is accessible only to root until its attributes are set at the end.
 			if (what === 'adjust') return;
 			fs.mkdirSync(full, {mode: 0o700});
 			this.#made.set(path, inoAt(full));
 		} else this.#put(place, path, {linkOf, isNew: what === 'make'});
 	}
 
-	/** Whether there is still the content that was there when the changes were planned, or nothing. */
+	/** Whether the path is absent, or has the same inode, size and mtime as at the time of planning. */
 	#isUnchanged(path: string): boolean {
 		const before = this.#o.tree.get(path);
 		using place = this.#placeOf(path);
@@ -276,7 +285,7 @@ class Apply {
 		);
 	}
 
-	/** The name may be gone already: a user or an interrupted restore has removed it since the scan. */
+	/** Ignores ENOENT: a user or an interrupted restore may have removed the entry since the scan. */
 	#remove(path: string, kind: RestoreAction['kind']): void {
 		try {
 			using place = this.#placeOf(path);
@@ -287,7 +296,10 @@ class Apply {
 		}
 	}
 
-	/** Directories come last, deepest first, since their times change with their content. */
+	/**
+	 * Restores a directory's attributes. Call it last and deepest first, since changing a directory's entries updates
+	 * its mtime.
+	 */
 	directory(path: string): void {
 		const ino = this.#made.get(path) ?? this.#o.tree.get(path)?.ino;
 		if (ino === undefined || this.#left.has(path)) return;
@@ -295,7 +307,7 @@ class Apply {
 		try {
 			adjustDirectory(place.full, ino, fullPath(this.#o.from, path), this.#o.archive.get(path)!);
 		} catch (error) {
-			// Somebody has put another directory there.
+			// ESTALE means that the directory was replaced.
 			if (!isCode(error, 'ESTALE')) throw error;
 			this.#left.add(path);
 		}
@@ -305,7 +317,7 @@ class Apply {
 		return new ResolvedPath(this.#o.root, Buffer.from(path, 'latin1'));
 	}
 
-	/** @param isNew nothing may have the name: what others have made since the look is in no backup */
+	/** @param isNew Fail if the name exists: a file that was created after the scan is in no backup. */
 	#put(
 		place: ResolvedPath,
 		path: string,
@@ -330,7 +342,7 @@ class Apply {
 			if (isNew) fs.linkSync(temporary, place.full);
 			else fs.renameSync(temporary, place.full);
 		} finally {
-			// A rename onto another name of the same file does nothing.
+			// rename(2) does nothing if both names are links to the same inode, which leaves the temporary name.
 			fs.rmSync(temporary, {force: true});
 		}
 	}
@@ -350,25 +362,26 @@ class Apply {
 const failed = (path: string, done: number, error: unknown): HekafsError => {
 	const code = error instanceof Error && 'code' in error ? error.code : undefined;
 	const remedy =
-		'Then run the same again: what is right already stays, the rest is done. What was there before is in the archive that was kept.';
+		'Then run the restore again to finish it. The previous contents are in the backup that was taken before the restore.';
 	if (code === 'ENOSPC')
-		return new HekafsError('HEKAFS_NO_SPACE', `no space for ${JSON.stringify(path)}, after ${done} changes`, {
-			remedy: `Make room on the config servers. ${remedy}`,
-		});
+		return new HekafsError(
+			'HEKAFS_NO_SPACE',
+			`no space for ${JSON.stringify(path)} after ${done} ${done === 1 ? 'change' : 'changes'}`,
+			{
+				remedy: `Free some space on the config servers. ${remedy}`,
+			},
+		);
 	return new HekafsError(
 		'HEKAFS_REFUSED',
-		`${JSON.stringify(path)} can't be restored, after ${done} changes`,
+		`cannot restore ${JSON.stringify(path)} after ${done} ${done === 1 ? 'change' : 'changes'}`,
 		{
 			cause: error,
-			remedy: `Are writes admitted? Look with: hfs_config status. ${remedy}`,
+			remedy: `Check with \`hfs_config status\` that writes are allowed. ${remedy}`,
 		},
 	);
 };
 
-/**
- * @returns the paths that others have changed since the changes were planned: they stay as they are
- * @throws HekafsError HEKAFS_REFUSED, HEKAFS_NO_SPACE: the changes so far stay, and the same restore can be run again
- */
+/** Executes the actions, then restores the attributes of all affected directories. */
 const applyRestore = async (
 	changes: readonly RestoreAction[],
 	options: ApplyOptions,
@@ -414,7 +427,7 @@ interface RestoreOptions {
 const mayBeSame = (a: ScannedFile | undefined, b: ScannedFile | undefined): boolean =>
 	a !== undefined && a.kind === b?.kind && (a.kind === 'directory' || a.size === b.size);
 
-/** An unpacked archive, and the changes that it would make. */
+/** An archive extracted into a temporary directory, with its restore plan. Disposal deletes the directory. */
 export class Unpacked implements Disposable {
 	readonly plan: RestorePlan;
 	readonly #directory: string;
@@ -436,23 +449,28 @@ export class Unpacked implements Disposable {
 	}
 
 	/**
-	 * Reads the whole archive and compares it with the tree, which it does not change.
-	 * @throws HekafsError HEKAFS_STATE_INVALID when it is damaged, HEKAFS_REFUSED when it holds something that our backups never do
+	 * Validates and extracts an archive, and compares it with the tree. Does not modify the tree.
+	 * @throws HekafsError HEKAFS_STATE_INVALID if the archive is damaged; HEKAFS_REFUSED if it contains unsafe members;
+	 *   HEKAFS_NO_SPACE.
 	 */
 	static async read(options: RestoreOptions): Promise<Unpacked> {
 		const {file, compression, root, remove, signal, progress} = options;
 		progress('checking the archive');
 		const problems = membersProblems(await listArchive(file, compression, signal));
 		if (problems.length > 0)
-			throw new HekafsError('HEKAFS_REFUSED', `${file} holds what may not be restored: ${problems[0]!}`, {
-				remedy: 'Nothing was changed. Archives are made by: hfs_config backup FILE',
-			});
-		// On a disk, not in memory, and with extended attributes.
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`${file} contains an entry that cannot be restored: ${problems[0]!}`,
+				{
+					remedy: 'Nothing was changed. Use an archive that was created by `hfs_config backup FILE`.',
+				},
+			);
+		// Unlike /tmp, /var/tmp is normally on a disk and supports extended attributes.
 		const directory = makeUnpackDirectory(process.env['TMPDIR'] ?? '/var/tmp');
 		try {
 			const from = path.join(directory, TREE);
 			await unpackArchive(file, compression, from, signal);
-			progress('comparing it with the tree');
+			progress('comparing with the current files');
 			const archived = await lookAt(from, {signal});
 			const tree = await lookAt(root, {signal});
 			const archive = digested(from, archived, () => true, signal);
@@ -470,7 +488,12 @@ export class Unpacked implements Disposable {
 		}
 	}
 
-	/** Makes the changes. Result and errors as of `applyRestore`. */
+	/**
+	 * Executes the plan.
+	 * @returns The paths that were skipped, because they changed after planning or a validator rejected them.
+	 * @throws HekafsError HEKAFS_REFUSED or HEKAFS_NO_SPACE. Completed actions are not rolled back; the restore can be
+	 *   run again.
+	 */
 	async apply(): Promise<readonly string[]> {
 		const {root, signal, progress} = this.#o;
 		return applyRestore(this.plan.changes, {

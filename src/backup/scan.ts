@@ -1,4 +1,7 @@
-/** Reads the names and attributes of a directory tree, for backup and restore. Names are bytes, in latin1. */
+/**
+ * Scans the names and attributes of a directory tree, for backup and restore. Paths are byte strings, encoded as
+ * latin1.
+ */
 import {readdir} from 'node:fs/promises';
 import {setImmediate as turn} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
@@ -7,9 +10,9 @@ import {AT, AT_FDCWD, cstring} from '../posix/libc.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 import {inoOf, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from '../mirror/record.ts';
 
-/** The machinery's directory, which is not part of the users' tree. */
+/** The top-level directory of internal metadata, which is never backed up or restored. */
 export const HIDDEN = '.hekafs';
-/** After this many entries, signals and progress get their turn. */
+/** The scan yields to the event loop after this many entries, so that signals are handled. */
 const AT_A_TIME = 100;
 
 export type FileKind = 'directory' | 'file' | 'symlink' | 'other';
@@ -22,13 +25,14 @@ export interface ScannedFile {
 	readonly size: number;
 	readonly ino: bigint;
 	readonly mtime: {readonly sec: bigint; readonly nsec: number};
-	/** `struct statx`; it shows whether anything has changed. */
+	/** The raw `struct statx`, used to detect changes. */
 	readonly stamp: Buffer;
 }
 
-/** Entries by their path from the root, whose own path is empty; each directory comes before its content. */
+/** Entries by relative path, with the root as the empty string. Each directory precedes its contents. */
 export type TreeScan = ReadonlyMap<string, ScannedFile>;
 
+/** Joins a UTF-8 root and a latin1-encoded relative path. */
 export const fullPath = (root: string, path: string): Buffer =>
 	Buffer.concat([Buffer.from(root), Buffer.from(path === '' ? '' : `/${path}`, 'latin1')]);
 
@@ -38,7 +42,7 @@ const KINDS = new Map<number, FileKind>([
 	[TYPE.symlink, 'symlink'],
 ]);
 
-/** @param statxNow a `struct statx` */
+/** Decodes a `struct statx`. The result does not refer to the buffer, which can be reused. */
 export const entryOf = (statxNow: Buffer): ScannedFile => {
 	const stamp = keepAttributes(statxNow);
 	return {
@@ -54,17 +58,17 @@ export const entryOf = (statxNow: Buffer): ScannedFile => {
 };
 
 const unreadable = (path: Buffer, detail: string): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `${path.toString()} can't be read: ${detail}`, {
-		remedy: 'Can the filesystem be read? Look with: hfs_config status',
+	new HekafsError('HEKAFS_REFUSED', `cannot read ${path.toString()}: ${detail}`, {
+		remedy: 'Check with `hfs_config status` that the filesystem is readable.',
 	});
 
 const isGone = (error: unknown): boolean =>
 	error instanceof Error && 'code' in error && (error.code === 'ENOENT' || error.code === 'ENOTDIR');
 
 /**
- * Reads the attributes of everything below `root`, past the kernel's cache of the mount. Files that vanish meanwhile are left out: then a
- * second look differs.
- * @throws HekafsError HEKAFS_REFUSED when something can't be read; the signal's reason
+ * Reads the attributes of everything below `root`, bypassing the kernel's attribute cache. Files that vanish during
+ * the scan are omitted.
+ * @throws HekafsError HEKAFS_REFUSED if an entry cannot be read; the signal's reason.
  */
 export const lookAt = async (root: string, {signal}: {readonly signal: AbortSignal}): Promise<TreeScan> => {
 	const found = new Map<string, ScannedFile>();
@@ -93,17 +97,14 @@ export const lookAt = async (root: string, {signal}: {readonly signal: AbortSign
 	return found;
 };
 
-/** The paths that differ. Pure. */
+/** Lists the paths that were added, removed or changed between two scans. Pure. */
 export const differing = (a: TreeScan, b: TreeScan): readonly string[] =>
 	[...new Set([...a.keys(), ...b.keys()])].filter(path => {
 		const [one, other] = [a.get(path), b.get(path)];
 		return one === undefined || other === undefined || !sameStamp(one.stamp, other.stamp);
 	});
 
-/**
- * Of changed paths, those without another changed path below them: a directory changes with its entries, and the root with the machinery's.
- * Pure.
- */
+/** Drops each path that has a descendant in the list, since a directory changes whenever its entries do. Pure. */
 export const innermost = (paths: readonly string[]): readonly string[] => {
 	const above = new Set(
 		paths.flatMap(path => {

@@ -1,10 +1,10 @@
 /**
- * Writes a tar archive of small files in memory, in the ustar format of POSIX.1-1988 (pax(1)), which every tar reads. Pure. Existing
- * packages write streams, and are larger than this file.
+ * Builds a small tar archive in memory, in the ustar format of POSIX.1-1988 (see pax(1)). The npm packages for this
+ * are stream-based and larger than this file. Pure.
  */
 
 export interface TarEntry {
-	/** Relative. At most 100 bytes, or more if the last 100 begin behind a slash and at most 155 are before that. */
+	/** A relative path of at most 100 bytes, or one that splits at a slash into at most 155 and 100 bytes. */
 	readonly name: string;
 	readonly data: Buffer;
 }
@@ -15,7 +15,7 @@ const PREFIX_BYTES = 155;
 
 const octal = (value: number, length: number): string => `${value.toString(8).padStart(length - 1, '0')}\0`;
 
-/** A long name lies in two fields, between which readers put a slash. */
+/** Splits a long name into ustar's `prefix` and `name` fields, which readers join with a slash. */
 const fieldsOf = (name: string): {readonly prefix: string; readonly rest: string} => {
 	const slashes = [...name.matchAll(/\//g)].map(({index}) => index);
 	const found = [
@@ -24,7 +24,7 @@ const fieldsOf = (name: string): {readonly prefix: string; readonly rest: string
 	].find(
 		({prefix, rest}) => Buffer.byteLength(rest) <= NAME_BYTES && Buffer.byteLength(prefix) <= PREFIX_BYTES,
 	);
-	if (found === undefined) throw new RangeError(`a name that is too long: ${name}`);
+	if (found === undefined) throw new RangeError(`name too long for a ustar header: ${name}`);
 	return found;
 };
 
@@ -38,7 +38,7 @@ const header = ({name, data}: TarEntry, seconds: number): Buffer => {
 	block.write(octal(0, 8), 116);
 	block.write(octal(data.length, 12), 124);
 	block.write(octal(seconds, 12), 136);
-	// The sum counts its own field as blanks.
+	// The checksum is computed with its own field filled with spaces.
 	block.write(' '.repeat(8), 148);
 	block.write('0', 156);
 	block.write('ustar\x0000', 257, 'latin1');
@@ -54,7 +54,11 @@ const header = ({name, data}: TarEntry, seconds: number): Buffer => {
 	return block;
 };
 
-/** @param seconds since 1970, of all files. @throws RangeError for a name that is too long */
+/**
+ * Builds an archive whose files are owned by root and have mode 0600.
+ * @param mtimeSeconds The modification time of all files, in Unix time.
+ * @throws RangeError if a name is too long.
+ */
 export const tar = (entries: readonly TarEntry[], seconds: number): Buffer =>
 	Buffer.concat([
 		...entries.flatMap(entry => [

@@ -1,11 +1,11 @@
-/** The pure parts of backup and restore: names of archives, what an archive may hold, what a restore changes. */
+/** The pure parts of backup and restore: archive names, member validation and restore plans. */
 import test from 'ava';
 import {compressionOf, membersProblems} from '../../../src/backup/archive.ts';
 import {type DigestedFile, planRestore, type Tree} from '../../../src/backup/restore-plan.ts';
 import {differing, innermost, type FileKind} from '../../../src/backup/scan.ts';
 import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
-test('the name of an archive tells how it is compressed, and a version of a file is none', t => {
+test('derives the compression from the extension, and rejects file@version', t => {
 	t.is(compressionOf('/x/a.tar.zst'), 'zstd');
 	t.is(compressionOf('a.tar.gz'), 'gzip');
 	t.is(compressionOf('a.tgz'), 'gzip');
@@ -14,7 +14,7 @@ test('the name of an archive tells how it is compressed, and a version of a file
 		t.is(compressionOf(other), undefined);
 });
 
-test('members that lead out of the tree, into .hekafs, or are no files are named', t => {
+test('rejects members that escape the root, use reserved names or are special files', t => {
 	const line = (type: string, rest: string, size = '12'): string =>
 		`${type}rw-r--r-- 0/0 ${size.padStart(12)} 2026-01-02 03:04:05.678901234 ${rest}`;
 	t.deepEqual(
@@ -32,26 +32,26 @@ test('members that lead out of the tree, into .hekafs, or are no files are named
 		[],
 	);
 	for (const [member, says] of [
-		[line('-', '../a'), /leads out/],
-		[line('-', './a/../../b'), /leads out/],
-		[line('-', '/etc/a'), /leads out/],
-		[line('-', ''), /leads out/],
+		[line('-', '../a'), /outside the filesystem/],
+		[line('-', './a/../../b'), /outside the filesystem/],
+		[line('-', '/etc/a'), /outside the filesystem/],
+		[line('-', ''), /outside the filesystem/],
 		[line('d', './.hekafs/'), /\.hekafs/],
 		[line('d', '.hekafs/markers'), /\.hekafs/],
 		[line('d', './.meta/'), /reserved by GlusterFS/],
 		[line('-', '.meta'), /reserved by GlusterFS/],
 		[line('l', './.meta -> a'), /reserved by GlusterFS/],
 		[line('h', './.meta link to ./a'), /reserved by GlusterFS/],
-		[line('l', '../a -> b'), /leads out/],
-		[line('h', './a link to ../b'), /leads out/],
-		[line('h', './a link to /etc/shadow'), /leads out/],
+		[line('l', '../a -> b'), /outside the filesystem/],
+		[line('h', './a link to ../b'), /outside the filesystem/],
+		[line('h', './a link to /etc/shadow'), /outside the filesystem/],
 		[line('c', './null', '1,3'), /character device/],
 		[line('b', './sda', '8,0'), /block device/],
 		[line('p', './pipe'), /FIFO/],
 		[line('s', './socket'), /socket/],
-		[line('?', './x'), /unknown kind/],
-		['nonsense', /unknown kind/],
-		[line('-', './fine link/x'), /behind a symbolic link/],
+		[line('?', './x'), /unknown type/],
+		['nonsense', /unknown type/],
+		[line('-', './fine link/x'), /through a symbolic link/],
 	] as const) {
 		const problems = membersProblems([line('l', './fine link -> /etc'), member]);
 		t.is(problems.length, 1, member);
@@ -81,7 +81,7 @@ const lines = (archive: Tree, now: Tree, remove = false): readonly string[] =>
 		({what, path, linkOf}) => `${what} ${path}${linkOf === undefined ? '' : ` = ${linkOf}`}`,
 	);
 
-test('what is the same stays, whatever differs is replaced, what is missing is made', t => {
+test('skips equal entries, replaces different ones and creates missing ones', t => {
 	const archive = tree({d: directory(2), 'd/f': entry(3), s: entry(4, {kind: 'symlink'})});
 	const same = planRestore(archive, archive, true);
 	t.deepEqual(same.changes, []);
@@ -108,7 +108,7 @@ test('what is the same stays, whatever differs is replaced, what is missing is m
 	t.deepEqual(lines(archive, adjusted), ['adjust d']);
 });
 
-test('what the archive has not stays, or goes deepest first', t => {
+test('preserves extra entries by default, and otherwise removes them deepest first', t => {
 	const archive = tree({a: entry(2)});
 	const now = tree({a: entry(2), d: directory(3), 'd/e': directory(4), 'd/e/f': entry(5)});
 	const staying = planRestore(archive, now, false);
@@ -117,7 +117,7 @@ test('what the archive has not stays, or goes deepest first', t => {
 	t.deepEqual(lines(archive, now, true), ['remove d/e/f', 'remove d/e', 'remove d']);
 });
 
-test('a directory in the place of a file goes only with what is not in the archive, and first', t => {
+test('replaces a directory with a file only if removal is enabled, and removes it first', t => {
 	const archive = tree({a: entry(2), b: directory(3), 'b/f': entry(4)});
 	const now = tree({a: directory(2), 'a/x': entry(8), b: entry(9)});
 	t.deepEqual(planRestore(archive, now, false).inTheWay, ['a']);
@@ -126,21 +126,21 @@ test('a directory in the place of a file goes only with what is not in the archi
 	t.deepEqual(lines(archive, now, true), ['remove a/x', 'remove a', 'replace b', 'replace a', 'make b/f']);
 });
 
-test('hard links: the same names are the same file afterwards, and no others', t => {
+test('reproduces exactly the hard links of the archive', t => {
 	const archive = tree({a: entry(2), b: entry(2), c: entry(3)});
 	t.deepEqual(lines(archive, tree({})), ['make a', 'make b = a', 'make c']);
 	t.deepEqual(lines(archive, tree({a: entry(7), b: entry(7), c: entry(8)})), []);
 	t.deepEqual(lines(archive, tree({a: entry(7), b: entry(6), c: entry(8)})), ['replace b = a']);
-	// a is put in anew, so what was its other name has to follow.
+	// `a` gets a new inode, so its other link must be replaced too.
 	t.deepEqual(lines(archive, tree({a: entry(7, {mode: 0}), b: entry(7, {mode: 0}), c: entry(8)})), [
 		'replace a',
 		'replace b = a',
 	]);
-	// Three names of one file, of which the archive knows two as one.
+	// Three links to one inode, of which only two are linked in the archive.
 	t.deepEqual(lines(archive, tree({a: entry(7), b: entry(7), c: entry(7)})), ['replace c']);
 });
 
-test('two looks differ in what appeared, vanished or has another change time', t => {
+test('detects added and removed entries and changed ctimes between two scans', t => {
 	const stamped = (ctime: number): DigestedFile => {
 		const stamp = Buffer.alloc(STATX_SIZE);
 		stamp.writeUInt32LE(ctime, STATX.ctimeNsec);
@@ -160,7 +160,7 @@ test('two looks differ in what appeared, vanished or has another change time', t
 	t.deepEqual(differing(before, before), []);
 });
 
-test('what changed is named without the directories that changed with it', t => {
+test('omits the ancestors of changed paths', t => {
 	t.deepEqual(innermost(['', 'a', 'a/b', 'a/b/c', 'a.d', 'e']), ['a/b/c', 'a.d', 'e']);
 	t.deepEqual(innermost(['']), ['']);
 	t.deepEqual(innermost([]), []);

@@ -1,4 +1,4 @@
-/** Archives that are really made, of directories on a disk: their modes, and what is missing on the machine. */
+/** Creates real archives of local directories: file modes, races and missing programs. */
 import {execFileSync} from 'node:child_process';
 import {
 	chmodSync,
@@ -40,7 +40,7 @@ const take = async (
 		progress,
 	});
 
-test('an archive holds the modes that files have', async t => {
+test('preserves file modes', async t => {
 	const directory = directoryOf(t);
 	const at = (name: string): string => path.join(directory, 'tree', name);
 	const long = `${'d'.repeat(90)}/${'f'.repeat(200)}`;
@@ -79,7 +79,7 @@ test('an archive holds the modes that files have', async t => {
 	);
 });
 
-test('a file that appears under its name meanwhile stays, and nothing is left beside it', async t => {
+test('does not overwrite a target that appears during the backup, and removes the partial file', async t => {
 	const directory = directoryOf(t);
 	const file = path.join(directory, 'all.tar');
 	const progress = (): void => writeFileSync(file, 'theirs');
@@ -88,7 +88,7 @@ test('a file that appears under its name meanwhile stays, and nothing is left be
 	t.deepEqual(readdirSync(directory).toSorted(), ['all.tar', 'tree']);
 });
 
-test.serial("a file that tar can't read is no change of the tree: there is no archive", async t => {
+test.serial('fails on a read error of tar instead of treating it as a concurrent change', async t => {
 	const directory = directoryOf(t);
 	const before = process.env['PATH'];
 	t.teardown(() => (process.env['PATH'] = before));
@@ -111,26 +111,23 @@ test.serial("a file that tar can't read is no change of the tree: there is no ar
 	}
 });
 
-test.serial(
-	'without zstd it is said what to do, nothing is left, and the Debian package depends on it',
-	async t => {
-		const directory = directoryOf(t);
-		const before = process.env['PATH'];
-		t.teardown(() => (process.env['PATH'] = before));
-		const programs = path.join(directory, 'bin');
-		mkdirSync(programs);
-		symlinkSync(
-			execFileSync('sh', ['-c', 'command -v tar'], {encoding: 'utf8'}).trim(),
-			path.join(programs, 'tar'),
-		);
-		process.env['PATH'] = programs;
-		const error = await t.throwsAsync(take(directory, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
-		t.is(
-			describeError(error),
-			'the program zstd is not installed\n  Install it: apt-get install zstd. Or take an archive that needs none: FILE.tar.gz',
-		);
-		t.deepEqual(readdirSync(directory).toSorted(), ['bin', 'tree']);
-		const control = readFileSync(new URL('../../../../packaging/debian/control', import.meta.url), 'utf8');
-		t.regex(control, /^Depends:.* zstd,/m);
-	},
-);
+test.serial('explains how to install a missing zstd, which the Debian package depends on', async t => {
+	const directory = directoryOf(t);
+	const before = process.env['PATH'];
+	t.teardown(() => (process.env['PATH'] = before));
+	const programs = path.join(directory, 'bin');
+	mkdirSync(programs);
+	symlinkSync(
+		execFileSync('sh', ['-c', 'command -v tar'], {encoding: 'utf8'}).trim(),
+		path.join(programs, 'tar'),
+	);
+	process.env['PATH'] = programs;
+	const error = await t.throwsAsync(take(directory, 'all.tar.zst'), {code: 'HEKAFS_PROGRAM_MISSING'});
+	t.is(
+		describeError(error),
+		'the program zstd is not installed\n  Install it with `apt-get install zstd`, or use FILE.tar.gz instead.',
+	);
+	t.deepEqual(readdirSync(directory).toSorted(), ['bin', 'tree']);
+	const control = readFileSync(new URL('../../../../packaging/debian/control', import.meta.url), 'utf8');
+	t.regex(control, /^Depends:.* zstd,/m);
+});

@@ -21,7 +21,7 @@ import {Unpacked} from '../../../src/backup/restore.ts';
 
 const {signal} = new AbortController();
 
-test('a directory that becomes a symbolic link after the look leads nothing out of the tree', async t => {
+test('does not follow a symlink that replaces a directory after the scan', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	const [root, outside, file] = ['root', 'outside', 'a.tar'].map(each => path.join(directory, each));
@@ -66,7 +66,7 @@ test('a directory that becomes a symbolic link after the look leads nothing out 
 	t.deepEqual(readdirSync(root!), ['sub', 'y']);
 });
 
-test('a removed directory is no hindrance, and a file that changes is not replaced by a directory', async t => {
+test('tolerates a removed directory, and does not replace a changed file with a directory', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	const [root, file] = ['root', 'a.tar'].map(each => path.join(directory, each)) as [string, string];
@@ -94,7 +94,7 @@ test('a removed directory is no hindrance, and a file that changes is not replac
 	t.deepEqual(readdirSync(root), ['sub']);
 });
 
-test('what others make after the look stays, and what they remove is no hindrance', async t => {
+test('preserves files written after the scan, and tolerates removed ones', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-restore-test-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	const [root, file] = ['root', 'a.tar'].map(each => path.join(directory, each)) as [string, string];
@@ -151,7 +151,7 @@ test('what others make after the look stays, and what they remove is no hindranc
 		t.deepEqual(
 			readdirSync(root),
 			['extra', 'x'],
-			'what a restore that was cut off has left goes in any case',
+			'temporary files of an interrupted restore are always removed',
 		);
 	}
 	rmSync(x);

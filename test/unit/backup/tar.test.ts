@@ -4,7 +4,7 @@ import {inputChains} from '../../../src/doctor/observe-network.ts';
 import {parseVersion} from '../../../src/doctor/observe-machine.ts';
 import {tar} from '../../../src/backup/tar.ts';
 
-test('what tar(1) reads is what was written', t => {
+test('builds an archive that tar(1) can list and extract', t => {
 	const entries = [
 		{name: 'd/a', data: Buffer.from('one')},
 		{name: 'd/b', data: Buffer.alloc(512, 'x')},
@@ -30,13 +30,13 @@ test('what tar(1) reads is what was written', t => {
 	t.throws(() => tar([{name: 'x'.repeat(101), data: Buffer.alloc(0)}], 0), {instanceOf: RangeError});
 });
 
-test('chains that see what comes in', t => {
+test('extracts the input chains from the output of nft', t => {
 	const text = `table inet filter {\n\tchain input {\n\t\ttype filter hook input priority filter; policy accept;\n\t}\n\tchain out {\n\t\ttype filter hook output priority 0;\n\t}\n}\ntable arp x {\n\tchain y {\n\t\ttype filter hook input priority 0;\n\t}\n}\n`;
 	t.deepEqual(inputChains(text), ['inet filter input']);
 	t.deepEqual(inputChains(''), []);
 });
 
-test('versions of GlusterFS', t => {
+test('parses the version of GlusterFS', t => {
 	t.is(parseVersion('glusterfs 10.3\nRepository revision: git://git.gluster.org'), '10.3');
 	t.is(parseVersion('something else 1.0'), null);
 });
