@@ -108,7 +108,7 @@ nativeTest(NEEDS, 'a mistyped, expired or foreign token gives a clear error and 
 
 	// The issuer calls the peer back, so a token alone does not let anybody take that peer's place.
 	await h1.shell(`sed -i 's/ h2$/ was-h2/; s/ h3$/ h2/' /etc/hosts`);
-	await refuses(h2, token, /does not hold the key that asks to join/);
+	await refuses(h2, token, /does not hold the key that requests to join/);
 	await h1.shell(`sed -i 's/ h2$/ h3/; s/ was-h2$/ h2/' /etc/hosts`);
 
 	await config(h1, 'rotate-key');

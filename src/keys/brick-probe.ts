@@ -4,9 +4,11 @@ import {type Credentials} from './key-store.ts';
 import {connectTls, type Endpoint} from './tls-client.ts';
 
 /**
+ * Makes a TLS handshake with a brick and checks that it presents the server's key.
  * @param timeoutMs For name resolution, TCP connection and TLS handshake together.
- * @returns False if nothing accepts the connection, or if the listener does not hold the server's key. A listener that is merely too slow
- *   to finish the handshake counts as reachable: under load that is the right brick. Never rejects.
+ * @returns False if nothing accepts the connection, or if the listener does not hold the server's key. A listener that
+ *   is merely too slow to finish the handshake counts as reachable, because that is how a brick behaves under load.
+ *   Never rejects.
  */
 export const isBrickReachable = async (
 	endpoint: Endpoint,

@@ -42,10 +42,15 @@ export interface KeyDirectories {
 	readonly run: string;
 }
 
+/** Returns the path of the private key in a state directory. */
 export const keyFileIn = (state: string): string => path.join(state, 'node.pem');
+/** Returns the path of the keyring in a state directory. */
 export const keyringFileIn = (state: string): string => path.join(state, 'keyring.json');
 
-/** The lists are in the run directory, so that a revocation takes effect even if the state directory's disk is full. */
+/**
+ * Returns the paths of the PEM files. The lists are in the run directory, so that a revocation takes effect even if
+ * the state disk is full.
+ */
 export const tlsFilesIn = ({state, run}: KeyDirectories): TlsFiles => ({
 	identity: keyFileIn(state),
 	members: path.join(run, 'certificates', 'members.pem'),
@@ -60,12 +65,12 @@ const readKeyring = (file: string): Keyring => {
 		bytes = readFileSync(file);
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return EMPTY_KEYRING;
-		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `Cannot read the keyring ${file}`, {cause: error});
+		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read the keyring ${file}`, {cause: error});
 	}
 	const decoded = decodeJson(bytes, fileSchema, MAX_KEYRING_BYTES);
 	if (decoded.ok) return new Keyring(decoded.value.records);
-	throw new HekafsError('HEKAFS_STATE_INVALID', `The keyring ${file} is damaged: ${decoded.problem}`, {
-		remedy: 'Replace it with the same file from another member, which holds only public keys.',
+	throw new HekafsError('HEKAFS_STATE_INVALID', `the keyring ${file} is damaged: ${decoded.problem}`, {
+		remedy: 'Replace it with the same file from another member. The file contains only public keys.',
 	});
 };
 
@@ -90,6 +95,7 @@ const toPem = ({certificate}: Pick<MemberKey, 'certificate'>): string => {
 
 export type KeyringListener = (before: Keyring, after: Keyring) => void;
 
+/** Owns this node's key and keyring, and keeps their files and the certificate lists up to date. */
 export class KeyStore implements Credentials {
 	readonly files: TlsFiles;
 	readonly #self: NodeUuid;
@@ -148,7 +154,10 @@ export class KeyStore implements Credentials {
 		return this.#keyring.ownerOf(this.#key.fingerprint) === this.#self;
 	}
 
-	/** Calls the listener after every change of the keyring. @returns A function that unsubscribes. */
+	/**
+	 * Calls the listener after every change of the keyring.
+	 * @returns A function that unsubscribes.
+	 */
 	subscribe(listener: KeyringListener): () => void {
 		this.#listeners.add(listener);
 		return () => this.#listeners.delete(listener);
@@ -159,20 +168,29 @@ export class KeyStore implements Credentials {
 		return generateNodeKey(path.join(this.#directories.run, 'keygen'));
 	}
 
-	/** Persists the key and uses it for all new connections. @throws HekafsError HEKAFS_NO_SPACE; the old key then stays in use. */
+	/**
+	 * Persists the key and uses it for all new connections.
+	 * @throws HekafsError HEKAFS_NO_SPACE; the old key then stays in use.
+	 */
 	useKey(key: NodeKey): void {
 		replaceFile(this.files.identity, key.pem);
 		this.#key = key;
 		this.#writeCertificateLists(this.#keyring);
 	}
 
-	/** Persists a keyring and then applies it. @throws HekafsError HEKAFS_NO_SPACE, or the system's error; nothing is applied then. */
+	/**
+	 * Persists a keyring and then applies it.
+	 * @throws HekafsError HEKAFS_NO_SPACE, or the system error. The keyring is not applied in that case.
+	 */
 	commit(keyring: Keyring): void {
 		this.#persist(keyring);
 		this.#apply(keyring);
 	}
 
-	/** Accepted records take effect even if they cannot be persisted; `flush` then has to write them later. */
+	/**
+	 * Merges records from another node. They take effect even if they cannot be persisted; `flush` then writes them
+	 * later.
+	 */
 	merge(records: readonly KeyRecord[]): void {
 		const merged = this.#keyring.merge(records);
 		if (merged === this.#keyring) return;

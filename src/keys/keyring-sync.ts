@@ -39,8 +39,8 @@ const replySchema: z.ZodType<SyncReply> = z.object({
 });
 
 /**
- * The server's side.
- * @param client The key that the client presented; it need not be known, since the records are signed.
+ * Handles a sync request: merges the client's records and returns those that the client may see.
+ * @param client The key that the client presented. It need not be known, since the records are signed.
  */
 export const answerSync = (
 	credentials: Credentials,
@@ -57,9 +57,11 @@ export const answerSync = (
 };
 
 /**
- * The client's side. A server whose key is not valid in this node's keyring is sent no records, and may only prove its key.
- * @param send `chain` sends only what proves this node's key. Use it when the server does not know the key, and accepts only small requests.
- * @throws Error if the reply is not valid; as `TlsConnection.post`.
+ * Sends a sync request and merges the reply. A server whose key is not in the keyring receives no records, and may
+ * only prove its key.
+ * @param send `chain` sends only the records that prove this node's key. Use it if the server does not know the key,
+ *   and therefore accepts only small requests.
+ * @throws Error if the reply is invalid; the errors of `TlsConnection.post`.
  */
 export const syncKeyring = async (
 	connection: TlsConnection,
@@ -75,9 +77,9 @@ export const syncKeyring = async (
 		request,
 		isTrusted ? MAX_KEYRING_BYTES : MAX_CHAIN_BYTES,
 	);
-	if (status !== 200) throw new Error(`it answered with HTTP status ${status}`);
+	if (status !== 200) throw new Error(`the peer replied with HTTP status ${status}`);
 	const reply = decodeJson(body, replySchema, MAX_KEYRING_BYTES);
-	if (!reply.ok) throw new Error(`its keyring is not valid: ${reply.problem}`);
+	if (!reply.ok) throw new Error(`the peer sent an invalid keyring: ${reply.problem}`);
 	credentials.merge(reply.value.records);
 	return reply.value;
 };

@@ -97,8 +97,10 @@ export const isExposed = ({mode, uid}: Pick<Stats, 'mode' | 'uid'>): boolean =>
 	(mode & 0o077) !== 0 || uid !== process.geteuid?.();
 
 /**
- * @returns The key in the file; undefined if there is no such file.
- * @throws HekafsError HEKAFS_STATE_INVALID if another user can access the file or its content is damaged; HEKAFS_STATE_UNREADABLE.
+ * Loads a node key from a PEM file.
+ * @returns Undefined if the file does not exist.
+ * @throws HekafsError HEKAFS_STATE_INVALID if another user can access the file or its content is damaged;
+ *   HEKAFS_STATE_UNREADABLE.
  */
 export const readNodeKey = (file: string): NodeKey | undefined => {
 	let fd: number;
@@ -106,14 +108,14 @@ export const readNodeKey = (file: string): NodeKey | undefined => {
 		fd = openSync(file, 'r');
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
-		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `Cannot read the private key ${file}`, {cause: error});
+		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read the private key ${file}`, {cause: error});
 	}
 	try {
 		const {mode, uid} = fstatSync(fd);
 		if (isExposed({mode, uid}))
 			throw new HekafsError(
 				'HEKAFS_STATE_INVALID',
-				`The private key ${file} is accessible to other users (owner ${uid}, mode ${(mode & 0o777).toString(8)})`,
+				`the private key ${file} is accessible to other users (owner ${uid}, mode ${(mode & 0o777).toString(8)})`,
 				{
 					remedy: `Run \`chown root ${file}; chmod 600 ${file}\`, start hekafsd, then run \`hfs_config rotate-key\`.`,
 				},
@@ -121,7 +123,7 @@ export const readNodeKey = (file: string): NodeKey | undefined => {
 		return parseNodeKey(readFileSync(fd, 'latin1'));
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
-		throw new HekafsError('HEKAFS_STATE_INVALID', `The private key ${file} is damaged`, {
+		throw new HekafsError('HEKAFS_STATE_INVALID', `the private key ${file} is damaged`, {
 			cause: error,
 			remedy:
 				'Move the file away, start hekafsd, and join the cluster again with `hfs_config join TOKEN`. If there is no other member, move keyring.json away too.',

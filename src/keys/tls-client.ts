@@ -22,7 +22,7 @@ export interface TlsConnection extends Disposable {
 	post(path: string, body: unknown, maxBytes: number): Promise<HttpResponse>;
 }
 
-/** The certificate that the other end presented, DER in base64; undefined if it presented none. */
+/** Returns the peer's certificate as base64 DER; undefined if it presented none. */
 export const peerCertificateOf = (socket: TLSSocket): string | undefined =>
 	(socket.getPeerCertificate() as {raw?: Buffer} | null)?.raw?.toString('base64');
 

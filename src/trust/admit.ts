@@ -14,7 +14,7 @@ const stateOf = ({node, keys}: TrustContext): NodeState => {
 	if (keys.isMember && node.state !== undefined) return node.state;
 	throw new HekafsError(
 		'HEKAFS_NOT_JOINED',
-		'The node that issues the token does not belong to a filesystem',
+		'the node that issues the token does not belong to a filesystem',
 		{
 			remedy: 'Run `hfs_config token` on a member that has the filesystem mounted.',
 		},
@@ -52,7 +52,10 @@ const requireInPool = async (context: TrustContext, {node: uuid, name}: JoinRequ
 	});
 };
 
-/** Without this check, anyone who saw the token could claim the UUID of any peer, and replace that peer's key. */
+/**
+ * Connects back to the node's address. Otherwise any holder of the token could claim a peer's UUID and replace that
+ * peer's key.
+ */
 const requireKeyAtAddress = async (
 	context: TrustContext,
 	uuid: JoinRequest['node'],
@@ -63,7 +66,7 @@ const requireKeyAtAddress = async (
 	const name = nameOf(context, uuid);
 	throw new HekafsError(
 		'HEKAFS_UNAUTHENTICATED',
-		`The hekafsd at ${name} does not hold the key that asks to join`,
+		`the hekafsd at ${name} does not hold the key that requests to join`,
 		{
 			remedy: `Check that ${name} resolves to the joining node on the member that issued the token.`,
 		},
@@ -87,14 +90,14 @@ export const admit = async (
 		const {filesystemId} = stateOf(context);
 		verifyToken(request.token, keys.key, {filesystemId, removals: keys.keyring.removals}, new Date());
 		if (keys.keyring.find(fingerprint) !== undefined && keys.keyring.ownerOf(fingerprint) !== request.node)
-			throw new HekafsError('HEKAFS_KEY_REVOKED', 'This key was revoked, or belongs to another node');
+			throw new HekafsError('HEKAFS_KEY_REVOKED', 'this key was revoked, or belongs to another node');
 	};
 	verify();
 	// GlusterFS would accept every certificate that a listed authority signs.
 	if (request.node === node.self || new X509Certificate(Buffer.from(certificate, 'base64')).ca)
 		throw new HekafsError(
 			'HEKAFS_UNAUTHENTICATED',
-			'The joining node has an unacceptable UUID or certificate',
+			'the joining node has an unacceptable UUID or certificate',
 			{
 				remedy:
 					'If it is a clone of the member, give its glusterd a new UUID and empty /var/lib/hekafs there.',

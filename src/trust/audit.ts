@@ -17,7 +17,10 @@ const lineOf = (keyring: Keyring, record: KeyRecord): readonly MemberLine[] => {
 	];
 };
 
-/** @param known An earlier replica, whose records are left out. */
+/**
+ * Converts a keyring's records to audit log lines, oldest first.
+ * @param known An earlier replica, whose records are omitted.
+ */
 export const auditLines = (keyring: Keyring, known?: Keyring): readonly MemberLine[] => {
 	const signatures = new Set(known?.records.map(({signature}) => signature));
 	return keyring.records
@@ -26,6 +29,7 @@ export const auditLines = (keyring: Keyring, known?: Keyring): readonly MemberLi
 		.toSorted((a, b) => a.timeMs - b.timeMs);
 };
 
+/** Adapts a key store to the audit log's source of membership events. */
 export const memberLogOf = (keys: Pick<KeyStore, 'keyring' | 'subscribe'>): MemberLog => ({
 	lines: () => auditLines(keys.keyring),
 	follow: onLine =>

@@ -1,4 +1,4 @@
-/** What the operations on the keyring share: the parts of the daemon that they use, and the distribution of new records. */
+/** The dependencies and helpers that all keyring operations share, including the distribution of new records. */
 import {hostname} from 'node:os';
 import {type DiscoveryLoop} from '../discovery/discovery-loop.ts';
 import {HekafsError} from '../errors.ts';
@@ -19,12 +19,13 @@ export interface TrustContext {
 	readonly peers: Pick<PeerClient, 'fingerprintAt' | 'send' | 'sendPinned' | 'syncKeyring'>;
 }
 
-/** This node's name in the keyring. Linux allows host names that are not valid in DNS, and the keyring does not. */
+/** Returns this node's name for the keyring: its host name, or its UUID if the host name is not valid in DNS. */
 export const ownName = (self: NodeUuid): string => (isAddress(hostname()) ? hostname() : self);
 
 /**
- * @returns Why this node may not use its filesystem; undefined for a member, for a node without a filesystem, and for the only server of
- *   a filesystem, which needs no keyring until it issues a token.
+ * Explains why this node may not use its filesystem.
+ * @returns Undefined for a member, for a node without a filesystem, and for a sole server, which needs no keyring
+ *   until it issues a token.
  */
 export const notJoinedReason = ({node, keys}: Pick<TrustContext, 'node' | 'keys'>): Reason | undefined => {
 	if (keys.isMember) return undefined;
@@ -46,7 +47,7 @@ export const requireKeyring = async (context: TrustContext): Promise<void> => {
 	const isServer = state !== undefined && !state.founding && hasServer(state.set, self);
 	if (!isServer || !keys.keyring.isEmpty) {
 		const {text, remedy} = notJoinedReason(context) ?? {
-			text: 'This node is not a member of a cluster',
+			text: 'this node is not a member of a cluster',
 			remedy: 'Run this command on a member. To start a new cluster here, run `hfs_config serve` first.',
 		};
 		throw new HekafsError('HEKAFS_NOT_JOINED', text, {remedy});
@@ -70,7 +71,10 @@ export const requireKeyring = async (context: TrustContext): Promise<void> => {
 	await discovery.refresh();
 };
 
-/** @returns The keyring with all valid keys of a node revoked, except the one with the fingerprint `except`. Nothing is committed. */
+/**
+ * Returns a new keyring in which all valid keys of a node, other than the fingerprint `except`, are revoked. Commits
+ * nothing.
+ */
 export const withoutKeysOf = (
 	{keyring, key}: Pick<KeyStore, 'keyring' | 'key'>,
 	member: NodeUuid,
@@ -82,7 +86,7 @@ export const withoutKeysOf = (
 		.filter(({fingerprint}) => fingerprint !== except)
 		.reduce((result, {fingerprint}) => result.revoke(fingerprint, cause, key, new Date()), keyring);
 
-/** The other members, each once. */
+/** Lists the UUIDs of the other members, without duplicates. */
 export const otherMembers = ({node, keys}: Pick<TrustContext, 'node' | 'keys'>): readonly NodeUuid[] =>
 	[...new Set(keys.keyring.validKeys.map(key => key.node))].filter(uuid => uuid !== node.self);
 
@@ -113,6 +117,6 @@ export const distribute = async (
 	return confirmed;
 };
 
-/** A node's name for messages: as glusterd calls it, else as the keyring does, else its UUID. */
+/** Returns a node's name for messages: from glusterd, else from the keyring, else its UUID. */
 export const nameOf = ({discovery, keys}: TrustContext, uuid: NodeUuid): string =>
 	discovery.addressesOf(uuid)[0] ?? keys.keyring.keys.findLast(key => key.node === uuid)?.name ?? uuid;

@@ -1,7 +1,8 @@
 /**
- * Ends the brick connections of revoked keys. TLS checks a certificate only during the handshake, and GlusterFS does not say which key a
- * connection used. So after each revocation, a server asks the remaining members which connections are theirs, and ends all others. Ending
- * a legitimate connection by mistake only makes its client reconnect.
+ * Closes the brick connections of revoked keys. TLS checks a certificate only during the handshake, and GlusterFS does
+ * not expose which key a connection used. After each revocation, a server therefore asks the remaining members which
+ * connections are theirs, and closes all others. Closing a legitimate connection by mistake only makes its client
+ * reconnect.
  */
 import {createHash} from 'node:crypto';
 import {writeFileSync} from 'node:fs';
@@ -25,7 +26,7 @@ const replySchema = z.object({connections: z.array(z.string())});
 
 const isLoopback = ({remote}: TcpSocket): boolean => remote.slice(0, -5).endsWith('7F');
 
-/** The connections that root on this node has to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
+/** Lists root's connections from this node to a port, each as `CLIENT SERVER` in the notation of `TcpSocket`. */
 const ownConnections = (port: number, include: (socket: TcpSocket) => boolean): readonly string[] =>
 	listTcpSockets()
 		.filter(
@@ -33,7 +34,10 @@ const ownConnections = (port: number, include: (socket: TcpSocket) => boolean): 
 		)
 		.map(({local, remote}) => `${local} ${remote}`);
 
-/** Answers another server's request. Loopback addresses are left out, since they mean other connections there. */
+/**
+ * Lists this node's connections to a brick port, for another server. Loopback connections are omitted, since on that
+ * server the same addresses denote other connections.
+ */
 export const claimConnections = (port: number): readonly string[] =>
 	ownConnections(port, each => !isLoopback(each));
 
@@ -45,7 +49,7 @@ const revocationsOf = (keyring: Keyring): string => {
 		.digest('hex');
 };
 
-/** @returns The brick's connections that no member claims. */
+/** Finds the brick's connections that no member claims. */
 const findUnclaimed = async (context: TrustContext, port: number): Promise<readonly TcpSocket[]> => {
 	const {ports} = context.node;
 	// Connections made after this snapshot are checked against the new certificate list.
@@ -76,9 +80,9 @@ const findUnclaimed = async (context: TrustContext, port: number): Promise<reado
 };
 
 /**
- * Ends unclaimed connections if a key was revoked since the last call. Cheap otherwise. Calls must not overlap.
+ * Closes unclaimed connections if a key was revoked since the last call. Cheap otherwise. Calls must not overlap.
  * @param run hekafsd's `--run`. Progress is recorded there, because a brick outlives a hekafsd that is killed.
- * @throws If the brick can be neither disconnected nor stopped; call it again then.
+ * @throws If the brick can be neither disconnected nor stopped; the caller should retry.
  */
 export const disconnectRevoked = async (context: TrustContext, run: string): Promise<void> => {
 	const {node, keys} = context;
@@ -90,10 +94,14 @@ export const disconnectRevoked = async (context: TrustContext, run: string): Pro
 		const unclaimed = await findUnclaimed(context, node.state?.brick?.port ?? node.ports.bricks.port);
 		const errno = unclaimed.map(({inode}) => shutDownSocket(brick.pid, inode)).find(result => result < 0);
 		if (errno !== undefined) {
-			node.ports.log(`restarting the brick, because single connections cannot be ended: ${errnoName(errno)}`);
+			node.ports.log(
+				`restarting the brick, because its connections cannot be closed individually: ${errnoName(errno)}`,
+			);
 			await node.withBrick(async () => node.ports.bricks.stop());
 		} else if (unclaimed.length > 0)
-			node.ports.log(`brick connections ended after a key was revoked: ${unclaimed.length}`);
+			node.ports.log(
+				`closed ${unclaimed.length} brick ${unclaimed.length === 1 ? 'connection' : 'connections'} after a key was revoked`,
+			);
 	}
 	writeFileSync(record, revocations);
 };

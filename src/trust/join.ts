@@ -16,7 +16,7 @@ import {nameOf, otherMembers, ownName, type TrustContext} from './context.ts';
 const REQUEST_TIMEOUT_MS = 40_000;
 const MOUNT_LIMIT_MS = 60_000;
 const POLL_MS = 100;
-/** How long the join waits for a correction of the control loop to end. */
+/** How long the join waits for a running reconcile action of the control loop. */
 const LOCK_WAIT_MS = 30_000;
 
 /** @throws HekafsError HEKAFS_REFUSED unless this node alone has its filesystem, and that holds nothing but the initial tree. */
@@ -27,25 +27,28 @@ const requireUnused = async (context: TrustContext, claims: TokenClaims): Promis
 	if (isAlone && current !== undefined && (await holdsInitialTreeOnly(current.store))) return;
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
-		`The token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
+		`the token is for another cluster: it names filesystem ${claims.filesystemId}, but this node uses ${state?.filesystemId ?? 'none'}`,
 		{
 			remedy: `To move this node to that cluster, save its files with \`hfs_config backup\`, then ${FORGET}; then run \`hfs_config join\` again.`,
 		},
 	);
 };
 
-/** Gives up a filesystem that was bootstrapped here and never used, as after `./hekafs-up` on a second machine. Its brick is archived. */
+/**
+ * Abandons a filesystem that was bootstrapped here and never used, as after `./hekafs-up` on a second machine. Its
+ * brick is archived.
+ */
 const abandonUnused = async (context: TrustContext, claims: TokenClaims): Promise<void> => {
 	const {node} = context;
 	const {set, brick} = node.state!;
 	await node.closeForSwitch(set, 'this node joins another cluster');
 	try {
-		// Check again now that nobody can write.
+		// Check again now that writes are blocked.
 		await requireUnused(context, claims);
 		const archived = await dropBrick(node, brick!.directory);
 		node.setState(undefined);
 		node.look = undefined;
-		node.ports.log(`gave up the unused filesystem ${set.filesystemId}; ${whereKept(archived)}`);
+		node.ports.log(`abandoned the unused filesystem ${set.filesystemId}; ${whereKept(archived)}`);
 	} finally {
 		node.switching.end();
 	}
@@ -62,7 +65,7 @@ const requestAdmission = async (
 	if (!(await discovery.pool()).includes(claims.issuer))
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
-			`The token was issued by node ${claims.issuer}, which is not a peer of this node`,
+			`the token was issued by node ${claims.issuer}, which is not a peer of this node`,
 			{
 				remedy: `Run \`gluster peer probe ${name}\` on that node. If it belongs to another cluster, use a token of this one.`,
 			},
@@ -101,7 +104,7 @@ const waitUntilMounted = async (
 			const [reason] = loop.decision.reasons;
 			throw new HekafsError(
 				'HEKAFS_TIMEOUT',
-				`This node has joined, but the filesystem is not mounted yet: ${reason?.text ?? ''}`,
+				`this node has joined, but the filesystem is not mounted yet: ${reason?.text ?? ''}`,
 				{
 					remedy: `hekafsd keeps trying; there is no need to join again. ${reason?.remedy ?? ''}`,
 				},

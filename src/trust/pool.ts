@@ -10,8 +10,9 @@ const POOL_TIMEOUT_MS = 6000;
 const replySchema = z.object({peers: z.array(nodeUuidSchema)});
 
 /**
- * Every server runs `gluster peer status` for this request; no cached result is used. Never rejects.
- * @returns The peers of each server that answered and whose glusterd runs.
+ * Fetches each config server's peer list. Every server runs `gluster peer status` for this request; no cached result
+ * is used. Never rejects.
+ * @returns The peers of each server that answered and whose glusterd is running.
  */
 export const poolsOfServers = async (
 	{node, discovery, peers}: TrustContext,

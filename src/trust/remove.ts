@@ -28,12 +28,12 @@ const isOrBecomesServer = ({set, pending}: NodeState, uuid: NodeUuid): boolean =
 const revoke = (keys: TrustContext['keys'], member: NodeUuid, cause: 'removed' | 'detached'): void => {
 	keys.merge(withoutKeysOf(keys, member, cause).records);
 	if (keys.keyring.keysOf(member).length > 0)
-		throw new HekafsError('HEKAFS_NO_SPACE', `The key was not revoked: cannot write ${keys.files.members}`, {
+		throw new HekafsError('HEKAFS_NO_SPACE', `the key was not revoked: cannot write ${keys.files.members}`, {
 			remedy: 'Free some space there, then try again.',
 		});
 };
 
-/** Longer than the other node works on a request. */
+/** Longer than the other node's own limit for handling the request. */
 const RETIRE_TIMEOUT_MS = 65_000;
 
 /** A live server must retire itself, so that it hands over what only its brick has. A dead one is retired from here. */
@@ -52,10 +52,10 @@ const retireServer = async (
 		() => undefined,
 		(error: unknown) => error,
 	);
-	// The server set decides, not the answer: the answer may have been lost, or be false.
+	// Check the server set instead of the reply, which may be lost or untruthful.
 	await changes.atRest(asker.progress);
 	if (node.state !== undefined && isOrBecomesServer(node.state, subject))
-		throw new HekafsError('HEKAFS_REFUSED', 'The config server did not retire, so its key is still valid', {
+		throw new HekafsError('HEKAFS_REFUSED', 'the config server did not retire, so its key is still valid', {
 			cause: failure,
 			remedy:
 				'Run the command again when `hfs_config status` says healthy. If the node is compromised, disconnect it first.',
@@ -75,7 +75,7 @@ export const removeMember = async (
 ): Promise<ControlResult> => {
 	const {node, keys} = context;
 	if (subject === node.self)
-		throw new HekafsError('HEKAFS_REFUSED', 'A node cannot remove itself', {
+		throw new HekafsError('HEKAFS_REFUSED', 'a node cannot remove itself', {
 			remedy: 'Run the command on another member.',
 		});
 	await requireKeyring(context);
@@ -84,7 +84,7 @@ export const removeMember = async (
 	if (verdict !== 'agreed')
 		throw new HekafsError(
 			'HEKAFS_REFUSED',
-			`Cannot remove a node without quorum: ${reasons[0]?.text ?? ''}`,
+			`cannot remove a node without quorum: ${reasons[0]?.text ?? ''}`,
 			{
 				remedy: 'Run the command on a member whose `hfs_config status` is healthy or degraded.',
 			},

@@ -44,7 +44,7 @@ export const rotateKey = async (
 				.map(({uuid}) => nameOf(context, uuid));
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`The key was not rotated: no answer from ${missed.join(', ')}`,
+				`the key was not rotated: no answer from ${missed.join(', ')}`,
 				{
 					remedy: 'A quorum of the config servers must be up. See `hfs_config status`, then try again.',
 				},

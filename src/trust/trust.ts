@@ -30,6 +30,7 @@ export interface TrustOptions extends TrustContext {
 	readonly run: string;
 }
 
+/** Implements the membership commands and the related peer requests, and enforces revocations in the background. */
 export class Trust implements MemberOperations, TrustRequests {
 	readonly #o: TrustOptions;
 	/** The background jobs that are running, and whether each has to run once more. */
@@ -61,11 +62,15 @@ export class Trust implements MemberOperations, TrustRequests {
 		this.#disconnect();
 	}
 
+	/** Prevents further background jobs. Does not wait for running ones. */
 	stop(): void {
 		this.#isStopped = true;
 	}
 
-	/** To be called after each round of discovery. @param peers Null while glusterd does not answer. */
+	/**
+	 * Retries pending work and revokes detached nodes. To be called after each round of discovery.
+	 * @param peers Null while glusterd does not answer.
+	 */
 	discovered(peers: readonly Member[] | null): void {
 		this.#o.keys.flush();
 		this.#disconnect();
@@ -73,26 +78,31 @@ export class Trust implements MemberOperations, TrustRequests {
 			this.#inBackground('revoke detached nodes', async () => revokeDetached(this.#o, peers));
 	}
 
+	/** Issues a join token and sends it to the client as a line of JSON. See `createToken`. */
 	async token({ttlMs}: {readonly ttlMs: number}, {line}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster();
 		line(JSON.stringify(await createToken(this.#o, ttlMs)));
 		return {text: ''};
 	}
 
+	/** Joins the cluster that issued the token. Throws HEKAFS_BUSY during another join or rotation. */
 	async join({token}: {readonly token: string}, asker: ControlContext): Promise<ControlResult> {
 		return {text: await this.#changeKey(async () => join(this.#o, this.#o.loop, token, asker))};
 	}
 
+	/** Removes a member. See `removeMember`. */
 	async remove({node}: {readonly node: NodeUuid}, asker: ControlContext): Promise<ControlResult> {
 		this.#requireGluster();
 		return removeMember(this.#o, this.#o.changes, node, asker);
 	}
 
+	/** Replaces this node's key. Throws HEKAFS_BUSY during another join or rotation. */
 	async rotateKey(asker: ControlContext): Promise<ControlResult> {
 		const fingerprint = await this.#changeKey(async () => rotateKey(this.#o, asker));
 		return {text: `Rotated the key of this node. New fingerprint: ${fingerprint}`};
 	}
 
+	/** Polls the other nodes, and lists all members and peers sorted by name. */
 	async members(): Promise<readonly MemberRow[]> {
 		this.#requireGluster();
 		const {node, keys, discovery} = this.#o;
@@ -119,24 +129,29 @@ export class Trust implements MemberOperations, TrustRequests {
 		return [...uuids].map(rowOf).toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
 	}
 
+	/** Handles a peer's keyring sync request. */
 	keyring(request: SyncRequest, client: Fingerprint): SyncReply {
 		return answerSync(this.#o.keys, client, request, this.#o.node.state !== undefined);
 	}
 
+	/** Handles a node's request to join. `certificate` is its TLS client certificate as base64 DER. */
 	async admit(request: JoinRequest, certificate: string): Promise<JoinReply> {
 		return admit(this.#o, request, certificate);
 	}
 
+	/** Lists the peers in the local glusterd's pool. */
 	async pool(): Promise<readonly NodeUuid[]> {
 		return this.#o.discovery.pool();
 	}
 
+	/** Retires this config server at the request of the member that is removing it. */
 	async retire(from: NodeUuid, signal: AbortSignal): Promise<void> {
 		const {node, changes} = this.#o;
-		node.ports.log(`retiring, because ${nameOf(this.#o, from)} removes this node`);
+		node.ports.log(`retiring, because ${nameOf(this.#o, from)} is removing this node`);
 		await changes.retire({subject: node.self, force: false, signal, progress: () => undefined});
 	}
 
+	/** Lists this node's connections to a brick port. See `claimConnections`. */
 	connections(port: number): readonly string[] {
 		return claimConnections(port);
 	}
@@ -165,7 +180,7 @@ export class Trust implements MemberOperations, TrustRequests {
 	async #changeKey<T>(operation: () => Promise<T>): Promise<T> {
 		this.#requireGluster();
 		if (this.#isChangingKey)
-			throw new HekafsError('HEKAFS_BUSY', 'A join or key rotation is already running on this node', {
+			throw new HekafsError('HEKAFS_BUSY', 'a join or key rotation is already running on this node', {
 				remedy: 'Wait until it has finished, then try again.',
 			});
 		this.#isChangingKey = true;
@@ -180,7 +195,7 @@ export class Trust implements MemberOperations, TrustRequests {
 		if (this.#o.backend === 'local')
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				'This hekafsd runs with --backend local, which has no cluster',
+				'this hekafsd runs with --backend local, which has no cluster',
 				{
 					remedy: 'Start hekafsd without --backend.',
 				},

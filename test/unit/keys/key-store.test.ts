@@ -58,7 +58,7 @@ test('reports a damaged key or keyring, and replaces neither', async t => {
 	await t.throwsAsync(open(), {code: 'HEKAFS_STATE_INVALID', message: /node\.pem is damaged/});
 });
 
-test('lists for GlusterFS the valid certificates, in total and for each node', async t => {
+test('writes the valid certificates to one combined list and one list per node', async t => {
 	const {state, store} = await setUp(t);
 	const {members, memberFile} = store.files;
 	store.commit(keyringOf([SELF, store.key], [PEER, peerKey]));

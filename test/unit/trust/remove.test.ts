@@ -16,7 +16,7 @@ test('a node is detached when most servers no longer list it', t => {
 	t.true(detached([1, 2, 3], {1: true, 2: false, 3: false}));
 });
 
-test('one server whose glusterd has lost its peers revokes nobody', t => {
+test('does not detach a node because one server has lost its peer list', t => {
 	t.false(detached([1, 2, 3], {1: false}));
 	t.false(detached([1, 2, 3], {1: false, 2: true, 3: true}));
 	t.false(detached([1, 2], {1: false, 2: true}));
