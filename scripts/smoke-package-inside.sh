@@ -40,7 +40,7 @@ shell "state and configuration stay" 'test -e /etc/hekafs.conf && test -e /var/l
 shell "dpkg purges it without a question" 'dpkg -P hekafs && test ! -e /etc/hekafs.conf && test ! -e /etc/hekafs && test ! -e /var/log/hekafs && test ! -e /run/hekafs'
 shell "the brick stays, with key and keyring" 'ls -A /var/lib/hekafs/bricks/*/file /var/lib/hekafs/node.pem /var/lib/hekafs/keyring.json'
 
-shell "dpkg installs it again, and says that it goes on" 'dpkg --force-unsafe-io -i /mnt/first.deb | tee /tmp/said && grep "goes on with it" /tmp/said && ! grep "no filesystem" /tmp/said'
+shell "dpkg installs it again, and says that it goes on" 'dpkg --force-unsafe-io -i /mnt/first.deb | tee /tmp/said && grep "will resume that filesystem" /tmp/said && ! grep "no filesystem" /tmp/said'
 step "mount again" mount -t hekafs hekafs /etc/hekafs
 eventually "healthy with the old brick" 'test -e /etc/hekafs/.hekafs/healthy'
 shell "the files are there" '[ "$(cat /etc/hekafs/file)" = "$(printf "kept\nmore")" ]'

@@ -57,10 +57,10 @@ nativeTest([...LAB, 'fuse', 'gluster', 'attr'], 'up, again, down, up with the sa
 	const second = await hekafsUp(h1);
 	t.is(second.exitCode, 0, second.stdout + second.stderr);
 	for (const done of [
-		/glusterd: runs already/,
-		/hekafsd: runs already/,
-		/one already/,
-		/initial values: there/,
+		/glusterd: already running/,
+		/hekafsd: already running/,
+		/this node is already serving/,
+		/initial values: already present/,
 	])
 		t.regex(second.stdout, done);
 
@@ -70,7 +70,7 @@ nativeTest([...LAB, 'fuse', 'gluster', 'attr'], 'up, again, down, up with the sa
 	await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
 	const newer = await hekafsUp(h1);
 	t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
-	t.regex(newer.stdout, /went over to this build/);
+	t.regex(newer.stdout, /hekafsd: reloaded/);
 	t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
 	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
 
@@ -189,9 +189,9 @@ nativeTest(LAB, 'what the machine lacks and wrong arguments are refused with wha
 	await refused([command, '--wrong'], 2, /unknown option '--wrong'/);
 	await refused([command, '--state'], 2, /--state needs a value/);
 	await refused([command, '--state', 'relative'], 2, /not an absolute path/);
-	await refused([command, '--purge'], 2, /--purge is for --down/);
+	await refused([command, '--purge'], 2, /--purge requires --down/);
 	await h1.writeFile('/srv/file', 'of somebody else');
-	await refused([command, '--state', '/srv'], 6, /\/srv holds other things/);
+	await refused([command, '--state', '/srv'], 6, /\/srv contains files that do not belong/);
 	await refused([...asNobody, command], 7, /not root/);
 	const withoutFuse = 'mount -t tmpfs tmpfs /dev && exec "$1"';
 	await refused(

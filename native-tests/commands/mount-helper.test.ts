@@ -68,7 +68,7 @@ nativeTest(['root', 'fuse'], 'what it can not do it refuses with the codes of mo
 		t.is(result.exitCode, 1, result.stderr);
 		t.regex(result.stderr, message);
 	};
-	await refused('ro', /can't be mounted read-only/);
+	await refused('ro', /cannot be mounted read-only/);
 	await refused('noise', /unknown option 'noise'/);
 	await refused(`${options(daemon)},write-wiat=3`, /--write-wiat(.|\n)*Did you mean --write-wait\?/);
 	t.is((await mount(daemon, '-f', '-o', options(daemon))).exitCode, 0);

@@ -65,7 +65,7 @@ test('a purge deletes nothing on which a hekafsd of another installation runs', 
 	const state = join(root, 'var/lib/hekafs');
 	writeFileSync(join(state, 'hekafsd.pid'), '');
 	const daemon = await start(t, 'flock', join(state, 'hekafsd.pid'), 'sh', '-c', 'echo runs; read -r line');
-	t.regex(runScript(root, 'postrm', 'purge'), /are kept: a hekafsd of another installation runs/);
+	t.regex(runScript(root, 'postrm', 'purge'), /are kept: a hekafsd of another installation is using them/);
 	t.true(
 		existsSync(state) && existsSync(join(root, 'var/log/hekafs')) && existsSync(join(root, 'run/hekafs')),
 	);
@@ -85,18 +85,18 @@ test('an installation beside a hekafsd that runs says how to hand over', async t
 	mkdirSync(join(root, 'etc/systemd/system'), {recursive: true});
 	const unit = join(root, 'etc/systemd/system/hekafsd.service');
 	writeFileSync(unit, 'ExecStart=/usr/local/lib/node_modules/hekafs/dist/bin/hekafsd.js\n');
-	t.regex(runScript(root, 'postinst', 'configure'), /installation by npm/);
+	t.regex(runScript(root, 'postinst', 'configure'), /npm installation/);
 	writeFileSync(unit, `ExecStart=${root}/usr/sbin/hekafsd\n`);
 	t.notRegex(
 		runScript(root, 'postinst', 'configure'),
-		/by npm/,
+		/npm installation/,
 		"the admin's copy of the package's own unit",
 	);
 	rmSync(unit);
 	symlinkSync('/dev/null', unit);
-	t.notRegex(runScript(root, 'postinst', 'configure'), /by npm/, 'masked');
+	t.notRegex(runScript(root, 'postinst', 'configure'), /npm installation/, 'masked');
 	const daemon = await start(t, 'flock', lock, 'sh', '-c', 'echo runs; read -r line');
-	t.regex(runScript(root, 'postinst', 'configure'), /another installation runs \(process 4711\)/);
+	t.regex(runScript(root, 'postinst', 'configure'), /another installation is running \(process 4711\)/);
 	daemon.child.stdin.end();
 	await daemon.ended;
 });
