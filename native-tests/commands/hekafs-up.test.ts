@@ -36,81 +36,78 @@ const daemons = (host: Host): string[] =>
 		.filter(({pid, argv}) => pid !== 1 && argv[0] !== 'sleep' && argv[0] !== '')
 		.map(({argv}) => argv.join(' '));
 
-nativeTest(
-	[...LAB, 'fuse', 'gluster', 'attr'],
-	'hekafs-up is idempotent, --down retains the data and --purge deletes it',
-	async t => {
-		await using lab = await Lab.up(1);
-		const h1 = lab.host(1);
-		await h1.run(['rmdir', '/etc/hekafs']);
-		await h1.run(['git', 'init', '-q', '/etc']);
-		const first = await hekafsUp(h1);
-		t.is(first.exitCode, 0, first.stdout + first.stderr);
-		t.is(filesystemAt(h1, '/etc/hekafs'), 'fuse.hekafs');
-		t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
-		const tenants =
-			'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
-		t.is((await inClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
-		t.regex((await inClone(h1, 'hfs_config heal')).stdout, /^healthy/);
-		await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
+nativeTest([...LAB, 'fuse', 'gluster', 'attr'],
+	'hekafs-up is idempotent, --down retains the data and --purge deletes it', async t => {
+	await using lab = await Lab.up(1);
+	const h1 = lab.host(1);
+	await h1.run(['rmdir', '/etc/hekafs']);
+	await h1.run(['git', 'init', '-q', '/etc']);
+	const first = await hekafsUp(h1);
+	t.is(first.exitCode, 0, first.stdout + first.stderr);
+	t.is(filesystemAt(h1, '/etc/hekafs'), 'fuse.hekafs');
+	t.true(await h1.exists('/etc/hekafs/.hekafs/healthy'));
+	const tenants =
+		'examples/hfs_add_tenant XYZZY xyzzypass 10000 10499 10500 10999; examples/hfs_list_tenants';
+	t.is((await inClone(h1, tenants)).stdout, 'XYZZY\t10000\t10499\t10500\t10999\n');
+	t.regex((await inClone(h1, 'hfs_config heal')).stdout, /^healthy/);
+	await h1.writeFile('/etc/hekafs/greeting', 'hello\n');
 
-		t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
-		t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
+	t.is(await h1.run(['git', '-C', '/etc', 'status', '--porcelain', '--', 'hekafs']), '');
+	t.true((await h1.exists(HOOKS)) && (await h1.exists(UPDATEDB)));
 
-		const second = await hekafsUp(h1);
-		t.is(second.exitCode, 0, second.stdout + second.stderr);
-		for (const done of [
-			/glusterd: runs already/,
-			/hekafsd: runs already/,
-			/one already/,
-			/initial values: there/,
-		])
-			t.regex(second.stdout, done);
+	const second = await hekafsUp(h1);
+	t.is(second.exitCode, 0, second.stdout + second.stderr);
+	for (const done of [
+		/glusterd: already running/,
+		/hekafsd: already running/,
+		/this node is already serving/,
+		/initial values: already present/,
+	])
+		t.regex(second.stdout, done);
 
 		// hekafsd runs from a copy, so that a rebuild cannot remove files that it loads later. Editing the copy simulates an
 		// older build.
-		const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
-		await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
-		await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
-		const newer = await hekafsUp(h1);
-		t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
-		t.regex(newer.stdout, /went over to this build/);
-		t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
-		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+	const pid = await h1.readFile('/run/hekafs/hekafsd.pid');
+	await h1.shell(`tr '\\0' '\\n' </proc/${pid.trim()}/cmdline | grep -x ${PROGRAM}/hekafsd.js`);
+	await h1.shell(`echo '// older' >>${PROGRAM}/hekafsd.js`);
+	const newer = await hekafsUp(h1);
+	t.is(newer.exitCode, 0, newer.stdout + newer.stderr);
+	t.regex(newer.stdout, /hekafsd: reloaded/);
+	t.is(await h1.readFile('/run/hekafs/hekafsd.pid'), pid);
+	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
 
-		await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
-		t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
+	await h1.run([join(repositoryPath, 'packaging/etckeeper-ignore'), '--remove']);
+	t.regex(await h1.readFile('/etc/.gitignore'), /hekafs/, 'it is still mounted');
 
-		const down = await hekafsUp(h1, '--down');
-		t.is(down.exitCode, 0, down.stdout + down.stderr);
-		t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
-		t.deepEqual(daemons(h1), []);
-		t.is(filesystemAt(h1, '/etc/hekafs'), null);
-		for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
-			t.false(await h1.exists(gone), gone);
+	const down = await hekafsUp(h1, '--down');
+	t.is(down.exitCode, 0, down.stdout + down.stderr);
+	t.regex(down.stdout, /kept \/var\/lib\/hekafs/);
+	t.deepEqual(daemons(h1), []);
+	t.is(filesystemAt(h1, '/etc/hekafs'), null);
+	for (const gone of ['/etc/hekafs', '/run/hekafs', `${BIN}/hfs_config`, `${BIN}/hekafsd`, HOOKS, UPDATEDB])
+		t.false(await h1.exists(gone), gone);
 
-		t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
+	t.notRegex(await h1.shell('cat /etc/.gitignore || true'), /hekafs/);
 
-		await using stranger = await h1.spawn(['sh', '-c', STRANGER]);
-		await stranger.waitForOutput(/ready/);
-		const again = await hekafsUp(h1);
-		t.is(again.exitCode, 0, again.stdout + again.stderr);
-		t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
-		t.true(stranger.running(), 'hekafsd must not kill a process in a chroot');
+	await using stranger = await h1.spawn(['sh', '-c', STRANGER]);
+	await stranger.waitForOutput(/ready/);
+	const again = await hekafsUp(h1);
+	t.is(again.exitCode, 0, again.stdout + again.stderr);
+	t.is(await h1.readFile('/etc/hekafs/greeting'), 'hello\n');
+	t.true(stranger.running(), 'hekafsd must not kill a process in a chroot');
 
-		const purge = await hekafsUp(h1, '--down', '--purge');
-		t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
-		t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
-		t.true(stranger.running(), '--down must not kill a process in a chroot');
-		stranger.signal('SIGKILL');
-		await stranger.exited;
-		t.deepEqual(daemons(h1), []);
-		t.deepEqual(
-			(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
-			null,
-		);
-	},
-);
+	const purge = await hekafsUp(h1, '--down', '--purge');
+	t.is(purge.exitCode, 0, purge.stdout + purge.stderr);
+	t.notRegex(purge.stdout, /hfs_config remove/, 'there is no other member');
+	t.true(stranger.running(), '--down must not kill a process in a chroot');
+	stranger.signal('SIGKILL');
+	await stranger.exited;
+	t.deepEqual(daemons(h1), []);
+	t.deepEqual(
+		(await h1.shell('ls -A /var/lib/hekafs /var/log/hekafs 2>/dev/null || true')).match(/^[^/\n].*/m),
+		null,
+	);
+},);
 
 nativeTest(
 	[...LAB, 'fuse', 'gluster', 'attr'],
@@ -194,9 +191,9 @@ nativeTest(LAB, 'missing prerequisites and invalid arguments are refused with a 
 	await refused([command, '--wrong'], 2, /unknown option '--wrong'/);
 	await refused([command, '--state'], 2, /--state needs a value/);
 	await refused([command, '--state', 'relative'], 2, /not an absolute path/);
-	await refused([command, '--purge'], 2, /--purge is for --down/);
+	await refused([command, '--purge'], 2, /--purge requires --down/);
 	await h1.writeFile('/srv/file', 'of somebody else');
-	await refused([command, '--state', '/srv'], 6, /\/srv holds other things/);
+	await refused([command, '--state', '/srv'], 6, /\/srv contains files that do not belong/);
 	await refused([...asNobody, command], 7, /not root/);
 	const withoutFuse = 'mount -t tmpfs tmpfs /dev && exec "$1"';
 	await refused(
