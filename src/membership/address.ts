@@ -1,4 +1,4 @@
-/** Host addresses as they may come from foreign text: names and IP addresses, nothing that could mean more than that. */
+/** Validates host addresses from untrusted input: only host names and IP addresses are accepted. */
 import {isIPv4, isIPv6} from 'node:net';
 
 /** RFC 1035 limit; labels of 1 to 63 letters, digits, hyphens and (as glusterd allows) underscores. */
@@ -14,8 +14,9 @@ export const isAddress = (text: string): boolean => {
 	return text.split('.').every(label => LABEL.test(label));
 };
 
+/** Whether the value is a TCP port number (1 to 65535). */
 export const isPort = (value: number): boolean => Number.isInteger(value) && value >= 1 && value <= 65_535;
 
-/** `host:port` as it stands in a URL: IPv6 addresses get brackets. */
+/** Formats `host:port` as in a URL, with brackets around an IPv6 address. */
 export const hostPort = (address: string, port: number): string =>
 	isIPv6(address) ? `[${address}]:${port}` : `${address}:${port}`;

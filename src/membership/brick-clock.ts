@@ -1,7 +1,8 @@
 /**
- * The time of a brick's last change, by its server's clock. It is kept in the brick, and the other servers remember it. So a brick that was
- * rolled back (a snapshot of the machine, a backup of the disk) is recognised before it is served. GlusterFS does not notice a rollback:
- * nothing waits to be healed, old content is read, and removed files come back. Pure.
+ * Rollback stamps: the time of a brick's last change, by its server's clock. The stamp is stored in the brick and the
+ * other servers remember it, so a brick that was rolled back (VM snapshot, disk backup) is detected before it is
+ * served. GlusterFS does not detect a rollback: no heals are pending, reads return old content, and deleted files
+ * reappear. Pure.
  */
 import * as z from 'zod';
 import {decodeJson, encodeJson} from './decode.ts';
@@ -9,13 +10,13 @@ import {type FilesystemId, type NodeUuid} from './ids.ts';
 import {counterSchema, filesystemIdSchema, formatSchema, nodeUuidSchema} from './schema.ts';
 
 export interface BrickClock {
-	/** The epoch in which the brick was made: a later brick of the same server is newer, whatever the time of day. */
+	/** The epoch in which the brick was created. A server's later brick is newer, regardless of the wall clock. */
 	readonly epoch: number;
-	/** Milliseconds since 1970 by that server's time of day; never goes back in one brick. */
+	/** Unix time in milliseconds, by the server's wall clock. Never decreases for one brick. */
 	readonly at: number;
 }
 
-/** The clock of a server's brick, as this node remembers it. */
+/** The rollback stamp of a server's brick, as this node remembers it. */
 export interface ServerClock extends BrickClock {
 	readonly server: NodeUuid;
 }
@@ -26,25 +27,26 @@ export interface BrickClocks {
 	readonly servers: readonly ServerClock[];
 }
 
-/** The clock of a brick that was made before there were clocks. */
+/** The stamp of a brick created before rollback stamps existed. */
 export const NO_CLOCK: BrickClock = {epoch: 0, at: 0};
 
+/** Whether stamp `a` precedes stamp `b`, comparing the epoch first. */
 export const isEarlier = (a: BrickClock, b: BrickClock): boolean =>
 	a.epoch < b.epoch || (a.epoch === b.epoch && a.at < b.at);
 
 /**
- * The clock after a change.
- * @param nowMs the time of day, which may have been set back
+ * Returns the stamp after a change, which is always later than the given one.
+ * @param nowMs Wall-clock time, which may have been set back.
  */
 export const ticked = ({epoch, at}: BrickClock, nowMs: number): BrickClock => ({
 	epoch,
 	at: Math.max(at + 1, nowMs),
 });
 
-/** The form in which it is kept in the brick. */
+/** Serializes a stamp for storage in the brick. */
 export const formatBrickClock = ({epoch, at}: BrickClock): string => `${epoch} ${at}`;
 
-/** @returns undefined when the text is no clock */
+/** Parses the output of `formatRollbackStamp`; returns undefined for any other text. */
 export const parseBrickClock = (text: string): BrickClock | undefined => {
 	const match = /^(\d{1,15}) (\d{1,15})$/.exec(text);
 	return match === null ? undefined : {epoch: Number(match[1]), at: Number(match[2])};
@@ -52,7 +54,7 @@ export const parseBrickClock = (text: string): BrickClock | undefined => {
 
 const MAX_BYTES = 16 * 1024;
 
-/** As many as there are: earlier versions also tell the clocks of all servers that have ever left. */
+/** No length limit: earlier versions also report the stamps of all former servers. */
 export const serverClocksSchema: z.ZodType<readonly ServerClock[]> = z.array(
 	z.object({server: nodeUuidSchema, epoch: counterSchema, at: counterSchema}),
 );
@@ -63,11 +65,12 @@ const clocksSchema: z.ZodType<BrickClocks> = z.object({
 	servers: serverClocksSchema,
 });
 
-/** @returns undefined when the bytes are no such file */
+/** Parses `brick-clocks.json`; returns undefined if it is invalid. */
 export const parseBrickClocks = (bytes: Uint8Array): BrickClocks | undefined => {
 	const decoded = decodeJson(bytes, clocksSchema, MAX_BYTES);
 	return decoded.ok ? decoded.value : undefined;
 };
 
+/** Serializes `brick-clocks.json`. */
 export const formatBrickClocks = ({filesystemId, servers}: BrickClocks): string =>
 	encodeJson({format: 1, filesystemId, servers});

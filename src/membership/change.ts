@@ -1,24 +1,24 @@
-/** The intent of a change of the server set, written into the filesystem before the change begins. Format and parser, pure. */
+/** Format and parser of the change intent, which is written to the volume before the server set changes. Pure. */
 import * as z from 'zod';
 import {decodeJson, encodeJson} from './decode.ts';
 import {epochOnWord, nextEpoch, type NodeUuid} from './ids.ts';
 import {formatSchema, nodeUuidSchema, plainServerSet, serverSetSchema, timeSchema} from './schema.ts';
 import {hasServer, type ServerSet} from './server-set.ts';
 
-/** `.hekafs/change` in the backing filesystem: exists while a change of the set is under way. */
+/** `.hekafs/change` in the backing filesystem. Exists while the server set is being changed. */
 export interface ChangeIntent {
 	readonly format: 1;
 	readonly kind: 'found' | 'join' | 'retire';
-	/** Null only when the filesystem is founded. */
+	/** Null only for a bootstrap. */
 	readonly from: ServerSet | null;
 	readonly to: ServerSet;
 	/** The server that joins or leaves. */
 	readonly subject: NodeUuid;
-	/** The node that carries the change out. */
+	/** The node that coordinates the change. */
 	readonly by: NodeUuid;
-	/** ISO 8601, for people. */
+	/** ISO 8601; informational. */
 	readonly startedAt: string;
-	/** Whether a server leaves on the operator's word that its machine is off, since a quorum of the old set can't decide. */
+	/** Whether a server is retired with `--force`: the operator asserts that it is off, in place of a quorum. */
 	readonly forced: boolean;
 }
 
@@ -32,7 +32,7 @@ export type ChangeRead =
 
 const MAX_CHANGE_BYTES = 64 * 1024;
 
-/** A change adds or removes one server, within one filesystem, and has the next epoch. */
+/** A valid change adds or removes one server of one filesystem and advances the epoch. */
 const isConsistent = ({kind, from, to, subject, forced}: ChangeIntent): boolean => {
 	if (kind === 'found') return from === null && to.epoch === 1 && hasServer(to, subject);
 	if (from === null || from.filesystemId !== to.filesystemId) return false;
@@ -59,9 +59,9 @@ const changeSchema: z.ZodType<ChangeIntent> = z
 		startedAt: timeSchema,
 		forced: z.boolean().default(false),
 	})
-	.refine(isConsistent, 'its sets are not one change apart');
+	.refine(isConsistent, 'the two server sets do not differ by exactly one change');
 
-/** Reads the intent; `null` (there is no such file) is `absent`. */
+/** Parses the change intent. `null` stands for a missing file and yields `absent`. */
 export const parseChange = (bytes: Uint8Array | null): ChangeRead => {
 	if (bytes === null) return {kind: 'absent'};
 	const decoded = decodeJson(bytes, changeSchema, MAX_CHANGE_BYTES);
@@ -70,11 +70,11 @@ export const parseChange = (bytes: Uint8Array | null): ChangeRead => {
 
 export const setChangeSchema: z.ZodType<SetChange> = changeSchema.transform((change, context) => {
 	if (change.from !== null) return {...change, from: change.from};
-	context.addIssue('a founding is no change of a set');
+	context.addIssue('a bootstrap is not a change of the server set');
 	return z.NEVER;
 });
 
-/** A change with its keys in the order in which our files have them. */
+/** Returns a change as a plain object, with its keys in on-disk order. */
 export const plainChange = ({
 	format,
 	kind,
@@ -95,4 +95,5 @@ export const plainChange = ({
 	...(forced ? {forced} : {}),
 });
 
+/** Serializes `.hekafs/change`. */
 export const formatChange = (change: ChangeIntent): string => encodeJson(plainChange(change));

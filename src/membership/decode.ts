@@ -1,16 +1,16 @@
-/** Turns bytes of unknown origin into a checked value: size limit, UTF-8, JSON, schema. Never throws on input. */
+/** Decodes untrusted bytes into a validated value: size limit, UTF-8, JSON, schema. Never throws on bad input. */
 import {type z} from 'zod';
 
 export type Decoded<T> =
 	{readonly ok: true; readonly value: T} | {readonly ok: false; readonly problem: string};
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
-/** How many of a schema's errors are quoted. */
+/** How many schema errors are quoted. */
 const MAX_COMPLAINTS = 3;
-/** Foreign text is quoted in problems up to this length. */
+/** Maximum length of each quoted error, which may contain untrusted text. */
 const MAX_COMPLAINT_LENGTH = 200;
 
-/** Control characters replaced by spaces, cut to `maxLength`: for foreign text that goes to terminals and logs. */
+/** Makes untrusted text safe for terminals and logs: replaces control characters with spaces, and truncates. */
 export const cleanText = (text: string, maxLength: number): string =>
 	// oxlint-disable-next-line no-control-regex -- control characters are what must not reach a terminal
 	text.replaceAll(/[\u0000-\u001F\u007F-\u009F\u2028\u2029]/g, ' ').slice(0, maxLength);
@@ -26,15 +26,19 @@ const complaints = (error: z.ZodError): string =>
 		)
 		.join('; ');
 
-/** Parses JSON text that must match `schema`. @param maxBytes longer input is refused unread */
+/**
+ * Parses UTF-8 JSON that must match `schema`.
+ * @param maxBytes Longer input is rejected without being parsed.
+ * @returns The value, or a `problem` that can be appended to an error message.
+ */
 export const decodeJson = <T>(bytes: Uint8Array, schema: z.ZodType<T>, maxBytes: number): Decoded<T> => {
-	if (bytes.length === 0) return {ok: false, problem: 'it is empty'};
-	if (bytes.length > maxBytes) return {ok: false, problem: `it is longer than ${maxBytes} bytes`};
+	if (bytes.length === 0) return {ok: false, problem: 'the content is empty'};
+	if (bytes.length > maxBytes) return {ok: false, problem: `the content exceeds ${maxBytes} bytes`};
 	let value: unknown;
 	try {
 		value = JSON.parse(utf8.decode(bytes));
 	} catch (error) {
-		const why = error instanceof TypeError ? 'it is not UTF-8 text' : 'it is not JSON';
+		const why = error instanceof TypeError ? 'the content is not UTF-8 text' : 'the content is not JSON';
 		return {ok: false, problem: why};
 	}
 	const result = schema.safeParse(value);
@@ -42,5 +46,5 @@ export const decodeJson = <T>(bytes: Uint8Array, schema: z.ZodType<T>, maxBytes:
 	return {ok: true, value: result.data};
 };
 
-/** JSON for a file that people may look at: one property a line, newline at the end. Key order is the caller's. */
+/** Serializes a human-readable JSON file: one property per line, in the caller's order, with a final newline. */
 export const encodeJson = (value: unknown): string => `${JSON.stringify(value, null, '\t')}\n`;

@@ -1,12 +1,13 @@
 /**
- * The gate: the value that says whether mutations are admitted. Only the main thread writes it: heal/controller.ts opens and closes it, and
- * heal/controller-state.ts closes it for a change. The overlay's worker threads read it, so it lies in shared memory. It starts as `refusing`. When the
- * loop no longer renews the lease, an open gate counts as `switching`: mutations wait, and are then refused (P3).
+ * The gate: the value that controls whether mutations are admitted. It lives in shared memory, where the overlay's
+ * worker threads read it. Only the main thread writes it: heal/controller.ts opens and closes it, and
+ * heal/controller-state.ts closes it for a change of the server set. The initial state is `refusing`. If the
+ * controller stops renewing the lease, an open gate reads as `switching`: mutations wait and are then refused (P3).
  */
 import {steadyMs, steadyS} from '../util/steady-clock.ts';
 import {type Generation} from './ids.ts';
 
-/** `refusing`: a mutation gets EROFS at once. `switching`: it waits, bounded, for `open`. */
+/** `refusing`: mutations fail with EROFS at once. `switching`: mutations wait a bounded time for `open`. */
 export type GateState = 'refusing' | 'switching' | 'open';
 const STATES = ['refusing', 'switching', 'open'] as const satisfies readonly GateState[];
 
@@ -14,9 +15,9 @@ export interface GateView {
 	readonly state: GateState;
 	readonly generation: Generation;
 	readonly epoch: number;
-	/** Writes are admitted, but something is not as it should be. */
+	/** Writes are admitted, but the filesystem is not healthy. */
 	readonly degraded: boolean;
-	/** A server is away, or may lack changes: GlusterFS may deny names that exist, and bring back others. */
+	/** A server is down or may lack changes, so GlusterFS may return spurious ENOENT or resurrect files. */
 	readonly unhealed: boolean;
 }
 
@@ -28,22 +29,23 @@ const DEGRADED = 3;
 const CHANGES = 4;
 /** The number of mutations in progress. */
 const IN_FLIGHT = 5;
-/** By `steadyMs`. */
+/** Lease expiry, by `steadyMs`. */
 const LEASE_UNTIL = 6;
 /** When `switching` began, on the same clock. */
 const SWITCHING_SINCE = 7;
 const UNHEALED = 8;
-/** By `steadyS`. */
+/** When all servers were last up and healed, by `steadyS`. */
 const WHOLE_AT = 9;
 const CELLS = 10;
 
-/** How long an open gate stays open without renewal; then it is `switching`. The loop renews it at each turn, every 0.5 to 3 s. */
+/** An open gate reads as `switching` after this long without renewal. The controller renews it every 0.5 to 3 s. */
 export const GATE_LEASE_MS = 5000;
 
+/** Allocates the shared memory of a gate in the state `refusing`. */
 export const createGateBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT);
 
-/** Reads the gate and admits mutations; any thread. */
+/** Reads the gate and admits mutations. Usable from any thread. */
 export class GateReader {
 	protected readonly cells: Int32Array;
 	readonly #now: () => number;
@@ -53,6 +55,7 @@ export class GateReader {
 		this.#now = now;
 	}
 
+	/** Reads all fields. The result is not an atomic snapshot. */
 	view(): GateView {
 		return {
 			state: this.state,
@@ -63,9 +66,10 @@ export class GateReader {
 		};
 	}
 
+	/** The effective state, which takes the lease into account. */
 	get state(): GateState {
 		const state = this.#stored();
-		// The writer is late, usually for a moment on a busy machine, so mutations wait for it.
+		// An expired lease usually means a brief stall on a busy machine, so mutations wait instead of failing.
 		return state === 'open' && ((Atomics.load(this.cells, LEASE_UNTIL) - this.#now()) | 0) <= 0
 			? 'switching'
 			: state;
@@ -75,27 +79,30 @@ export class GateReader {
 		return STATES[Atomics.load(this.cells, STATE)] ?? 'refusing';
 	}
 
-	/** How many ms ago the main thread last renewed the lease. */
+	/** Milliseconds since the main thread last renewed the lease. */
 	get renewedMsAgo(): number {
 		return GATE_LEASE_MS + ((this.#now() - Atomics.load(this.cells, LEASE_UNTIL)) | 0);
 	}
 
-	/** Whether all servers are up, with nothing to heal. A closed gate says nothing of them, and one that fell silent may be the reason. */
+	/**
+	 * Whether all servers are up with no pending heals. False at a closed gate, which an unresponsive server may have
+	 * caused.
+	 */
 	get isHealed(): boolean {
 		return this.state === 'open' && Atomics.load(this.cells, UNHEALED) === 0;
 	}
 
-	/** When the filesystem was last seen with all its servers, and nothing to heal, by `steadyS`; 0: never. */
+	/** When all servers were last seen up with no pending heals, by `steadyS`; 0 if never. */
 	get wholeAtS(): number {
 		return Atomics.load(this.cells, WHOLE_AT);
 	}
 
 	/**
-	 * Asks to mutate. The mutation is counted as in progress *before* the state is read. So the main thread can't miss it when it closes
-	 * the gate and waits until none is in progress (P1).
-	 * @param waitMs how long to wait while the gate is `switching`, counted from the begin of that state: the kernel runs the mutations of
-	 * a directory one by one, so separate waits would add up (P5)
-	 * @returns the generation in which the mutation is admitted; 0 when refused. After a non-zero answer call `leave`.
+	 * Requests admission for a mutation, blocking the thread while the gate is `switching`. The mutation is counted as
+	 * in flight *before* the state is read, so the main thread cannot miss it when it closes the gate and drains (P1).
+	 * @param waitMs How long to wait, counted from the start of the `switching` state. The kernel serializes the
+	 *   mutations of a directory, so separate timeouts would add up (P5).
+	 * @returns The generation in which the mutation is admitted, after which the caller must call `exit`; 0 if refused.
 	 */
 	enter(waitMs: number): number {
 		for (;;) {
@@ -112,16 +119,18 @@ export class GateReader {
 		}
 	}
 
+	/** Ends a mutation that `enter` admitted. */
 	leave(): void {
 		Atomics.sub(this.cells, IN_FLIGHT, 1);
 	}
 
+	/** The number of admitted mutations that have not ended. */
 	get inFlight(): number {
 		return Atomics.load(this.cells, IN_FLIGHT);
 	}
 }
 
-/** The writer's side of the gate. */
+/** The main thread's writable view of the gate. */
 export class Gate extends GateReader {
 	readonly #clock: () => number;
 
@@ -134,12 +143,12 @@ export class Gate extends GateReader {
 	readonly buffer: SharedArrayBuffer;
 
 	/**
-	 * Stores a new state and wakes waiting readers.
-	 * @returns whether anything that a reader can see has changed
+	 * Stores a new state, renews the lease, and wakes waiting readers.
+	 * @returns Whether the state, generation, epoch or `degraded` changed.
 	 */
 	set(view: GateView): boolean {
 		const before = this.view();
-		// `open` is left first and entered last, so that no reader sees `open` with another generation's number.
+		// Leave `open` first and enter it last, so that no reader sees `open` with the wrong generation.
 		if (view.state === 'switching' && Atomics.load(this.cells, STATE) !== STATES.indexOf('switching'))
 			Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
 		if (view.state !== 'open') Atomics.store(this.cells, STATE, STATES.indexOf(view.state));
@@ -162,12 +171,12 @@ export class Gate extends GateReader {
 		return changed;
 	}
 
-	/** Lets the time for which mutations wait at `switching` begin now. */
+	/** Restarts the timeout of mutations that wait at a `switching` gate. */
 	waitAnew(): void {
 		Atomics.store(this.cells, SWITCHING_SINCE, this.#clock());
 	}
 
-	/** Prolongs the lease of an open gate; `set` does so at each turn of the loop. */
+	/** Extends the lease of an open gate by `GATE_LEASE_MS`. */
 	renew(): void {
 		Atomics.store(this.cells, LEASE_UNTIL, (this.#clock() + GATE_LEASE_MS) | 0);
 	}

@@ -1,11 +1,11 @@
-/** The servers that a set can't lose, since GlusterFS gives the others no quorum without them. Pure. */
+/** Finds the servers whose failure would cost the set its quorum. Pure. */
 import {type NodeUuid} from './ids.ts';
 import {hasQuorum, type ServerSet} from './server-set.ts';
 
 /**
- * The servers that are up and must stay up: of an even set the tie-breaker; of a set that has lost others, perhaps all that are left.
- * @param up servers that are up now
- * @returns nothing when there is no quorum now, and so none to lose
+ * Lists the running servers without which there would be no quorum: the tie-breaker of an even set or, once other
+ * servers are down, possibly all that remain.
+ * @returns An empty list if there is no quorum already.
  */
 export const indispensableServers = (set: ServerSet, up: ReadonlySet<NodeUuid>): readonly NodeUuid[] => {
 	if (!hasQuorum(set, up)) return [];

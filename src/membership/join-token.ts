@@ -40,7 +40,10 @@ const checksumOf = (token: Buffer): Buffer =>
 		.digest()
 		.subarray(0, AT.end - AT.checksum);
 
-/** @returns One word of ASCII that needs no quoting in a shell. */
+/**
+ * Creates a token that only the holder of `key` can verify.
+ * @returns ASCII without spaces, which needs no quoting in a shell.
+ */
 export const issueToken = (claims: Omit<TokenClaims, 'fingerprint'>, key: RecordSigner): string => {
 	const token = Buffer.alloc(AT.end);
 	token.write(claims.filesystemId.replaceAll('-', ''), AT.filesystem, 'hex');
@@ -58,7 +61,7 @@ const decode = (text: string): Buffer => {
 	// Decoding skips invalid characters and ignores trailing bits, so compare with the re-encoded text.
 	const isWellFormed = token.length === AT.end && text === PREFIX + token.toString('base64url');
 	if (isWellFormed && checksumOf(token).equals(token.subarray(AT.checksum))) return token;
-	throw new HekafsError('HEKAFS_USAGE', 'The token is mistyped or incomplete', {
+	throw new HekafsError('HEKAFS_USAGE', 'the token is mistyped or incomplete', {
 		remedy: `Copy the whole line that \`hfs_config token\` prints on a member. It starts with "${PREFIX}".`,
 	});
 };
@@ -78,7 +81,7 @@ export const parseToken = (text: string): TokenClaims => {
 	};
 };
 
-export const NEW_TOKEN = 'Run `hfs_config token` on a member for a new one.';
+export const NEW_TOKEN = 'Run `hfs_config token` on a member to get a new token.';
 
 /**
  * Checks a token on the node that issued it.
@@ -97,9 +100,9 @@ export const verifyToken = (
 		new HekafsError('HEKAFS_UNAUTHENTICATED', message, {remedy: NEW_TOKEN});
 	const isAuthentic = timingSafeEqual(secretOf(token, key), token.subarray(AT.secret, AT.checksum));
 	if (!isAuthentic || filesystemId !== current.filesystemId)
-		throw refusal('The token was not issued for this cluster');
+		throw refusal('the token was not issued for this cluster');
 	const expiry = new Date(expiresAt * 1000);
-	if (now >= expiry) throw refusal(`The token expired at ${expiry.toISOString()}`);
+	if (now >= expiry) throw refusal(`the token expired at ${expiry.toISOString()}`);
 	if (removals !== current.removals)
-		throw refusal('The token is no longer valid, because a node was removed after it was issued');
+		throw refusal('the token is no longer valid, because a node was removed after it was issued');
 };

@@ -95,7 +95,10 @@ export const keyRecordsSchema: z.ZodType<readonly KeyRecord[]> = listOf(
 
 const sha256 = (data: string | Uint8Array): string => createHash('sha256').update(data).digest('hex');
 
-/** @param certificate DER in base64 */
+/**
+ * Computes a certificate's fingerprint.
+ * @param certificate DER in base64.
+ */
 export const fingerprintOf = (certificate: string): Fingerprint => sha256(Buffer.from(certificate, 'base64'));
 
 const canonical = (record: KeyRecord): string =>
@@ -138,7 +141,10 @@ export class Keyring {
 	readonly digest: string;
 	readonly #keys = new Map<Fingerprint, MemberKey>();
 
-	/** @param records already verified, as read from this node's own file. Records of other nodes go through `merge`. */
+	/**
+	 * @param records Trusted records, such as those in this node's own file. Records from other nodes must go through
+	 *   `merge`.
+	 */
 	constructor(records: readonly KeyRecord[]) {
 		const ids = records.map(idOf);
 		this.records = records;
@@ -176,17 +182,18 @@ export class Keyring {
 			.length;
 	}
 
+	/** Looks up a key, whether valid or revoked. */
 	find(fingerprint: Fingerprint): MemberKey | undefined {
 		return this.#keys.get(fingerprint);
 	}
 
-	/** @returns The member that the key authenticates; undefined for an unknown or revoked key. */
+	/** Returns the member that the key authenticates; undefined for an unknown or revoked key. */
 	ownerOf(fingerprint: Fingerprint): NodeUuid | undefined {
 		const key = this.#keys.get(fingerprint);
 		return key?.revocation === undefined ? key?.node : undefined;
 	}
 
-	/** @returns The valid keys of a node: one, two during a rotation, none if it is not a member. */
+	/** Returns a node's valid keys: normally one, two during a rotation, none if the node is not a member. */
 	keysOf(node: NodeUuid): readonly MemberKey[] {
 		return this.validKeys.filter(key => key.node === node);
 	}
@@ -222,7 +229,10 @@ export class Keyring {
 		return isChanged ? new Keyring(merged.records) : this;
 	}
 
-	/** @returns The additions that lead from the first record to this key, which is all that a stale replica needs to trust it. */
+	/**
+	 * Returns the additions that lead from the first record to this key, which is all that a stale replica needs to
+	 * trust it.
+	 */
 	chainOf(fingerprint: Fingerprint): readonly KeyRecord[] {
 		const chain: KeyRecord[] = [];
 		let wanted = fingerprint;
@@ -234,7 +244,10 @@ export class Keyring {
 		return chain;
 	}
 
-	/** @returns All records for a valid key; for a revoked key those up to its revocation; none for an unknown key. */
+	/**
+	 * Returns the records that a key's holder may see: all for a valid key, those up to its revocation for a revoked
+	 * key, none for an unknown key.
+	 */
 	recordsFor(fingerprint: Fingerprint): readonly KeyRecord[] {
 		const key = this.#keys.get(fingerprint);
 		if (key === undefined) return [];

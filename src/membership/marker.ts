@@ -1,4 +1,4 @@
-/** Markers and the record: the files inside the filesystem that say which server set it has. Format and parser, pure. */
+/** Format and parser of the markers and the set record, the files in the volume that define its server set. Pure. */
 import * as z from 'zod';
 import {decodeJson, encodeJson} from './decode.ts';
 import {type Epoch, type FilesystemId, type NodeUuid} from './ids.ts';
@@ -26,18 +26,18 @@ export interface Marker {
 	readonly since: Epoch;
 }
 
-/** `.hekafs/set` in the backing filesystem: the current server set as a whole, replaced by rename. */
+/** `.hekafs/set` in the backing filesystem: the current server set. Replaced atomically by rename. */
 export interface SetRecord {
 	readonly format: 1;
 	readonly set: ServerSet;
 	readonly changedBy: NodeUuid;
-	/** ISO 8601, for people. */
+	/** ISO 8601; informational. */
 	readonly changedAt: string;
-	/** The server that left on the operator's word alone. Changes that only it had are given up. */
+	/** The server that was retired with `--force`. Changes that only this server had are lost. */
 	readonly givenUp?: NodeUuid | undefined;
 }
 
-/** A marker file as it was found. `name` is the file's name. */
+/** A parsed marker file. `name` is the file name. */
 export type MarkerRead =
 	| {readonly kind: 'marker'; readonly name: string; readonly marker: Marker}
 	| {readonly kind: 'invalid'; readonly name: string; readonly problem: string};
@@ -47,7 +47,7 @@ export type RecordRead =
 	| {readonly kind: 'absent'}
 	| {readonly kind: 'invalid'; readonly problem: string};
 
-/** Longer files are no markers. */
+/** A longer marker file is invalid. */
 export const MAX_MARKER_BYTES = 4096;
 const MAX_RECORD_BYTES = 64 * 1024;
 
@@ -69,12 +69,12 @@ const recordSchema: z.ZodType<SetRecord> = z.object({
 });
 
 /**
- * Whether a name in `.hekafs/markers/` counts as a marker. A name with a leading dot belongs to a file that is being written, or that a
- * crash has left.
+ * Whether a name in `.hekafs/markers/` counts as a marker. A leading dot indicates a temporary file, either being
+ * written or left by a crash.
  */
 export const isMarkerName = (name: string): boolean => !name.startsWith('.');
 
-/** Parses a marker file; errors are in `problem`. `judge` checks whether the name fits the content. */
+/** Parses a marker file. Does not check that the name matches the content; `verifyMount` does. */
 export const parseMarker = (name: string, bytes: Uint8Array): MarkerRead => {
 	const decoded = decodeJson(bytes, markerSchema, MAX_MARKER_BYTES);
 	return decoded.ok
@@ -82,13 +82,14 @@ export const parseMarker = (name: string, bytes: Uint8Array): MarkerRead => {
 		: {kind: 'invalid', name, problem: decoded.problem};
 };
 
-/** Reads the set record; `null` (there is no such file) is `absent`. */
+/** Parses the set record. `null` stands for a missing file and yields `absent`. */
 export const parseSetRecord = (bytes: Uint8Array | null): RecordRead => {
 	if (bytes === null) return {kind: 'absent'};
 	const decoded = decodeJson(bytes, recordSchema, MAX_RECORD_BYTES);
 	return decoded.ok ? {kind: 'record', record: decoded.value} : {kind: 'invalid', problem: decoded.problem};
 };
 
+/** Serializes a marker file. */
 export const formatMarker = (marker: Marker): string =>
 	encodeJson({
 		format: marker.format,
@@ -99,6 +100,7 @@ export const formatMarker = (marker: Marker): string =>
 		since: marker.since,
 	});
 
+/** Serializes `.hekafs/set`. */
 export const formatSetRecord = (record: SetRecord): string =>
 	encodeJson({
 		format: record.format,

@@ -1,4 +1,4 @@
-/** A node's state over a restart: `state.json` in its state directory. Format and parser, pure. */
+/** Format and parser of a node's persistent state, `state.json` in its state directory. Pure. */
 import * as z from 'zod';
 import {plainChange, type SetChange, setChangeSchema} from './change.ts';
 import {decodeJson, encodeJson} from './decode.ts';
@@ -21,37 +21,43 @@ import {type Pending} from './vote.ts';
 interface NodeBrick {
 	readonly directory: string;
 	readonly port: number;
-	/** The set in which the node joined, for which this directory was made. The brick may export another one by now. */
+	/** The set for which the directory was created when the node joined. The brick may export a later set by now. */
 	readonly setId: SetId;
 }
 
 export interface NodeState {
 	readonly format: 2;
 	readonly filesystemId: FilesystemId;
-	/** The last set that this node has verified; while it founds the filesystem, the future set. */
+	/** The last set that this node verified; during a bootstrap, the set being created. */
 	readonly set: ServerSet;
-	/** The highest attempt to change `set` that has ended without effect. */
+	/** The highest attempt to change `set` that is known to be aborted. */
 	readonly closed: number;
 	/**
-	 * A change of `set` that this node has recorded and that is not over: its brick exports the new set's name. Peers are told that the
-	 * change is pending, not that the set is in use.
+	 * An unfinished change of `set` that this node has recorded. The brick exports the new set's name, but peers are not
+	 * yet sent that set as the current one.
 	 */
 	readonly pending: Pending | null;
-	/** This node's brick; without one it is only a client. */
+	/** This node's brick; null on a client. */
 	readonly brick: NodeBrick | null;
-	/** True from the first step of founding until the markers agree: a restart has to complete or undo the founding. */
+	/**
+	 * True from the first step of a bootstrap until the markers agree. A restart must then complete or undo the
+	 * bootstrap.
+	 */
 	readonly founding: boolean;
-	/** Where this node's brick was put when it was retired. */
+	/** Where this node's brick was archived when the node was retired. */
 	readonly retired: {readonly epoch: Epoch; readonly at: string; readonly directory: string} | null;
-	/** The set that this node has left, or leaves, only to get a new brick: once that set is in use, the node joins again. */
+	/** Set during a brick rebuild: the set without this node. The node rejoins once that set is in use. */
 	readonly rejoinsAfter?: SetId | undefined;
-	/** The node that wrote the file, and so the owner of the brick. `Node.setState` adds it; versions up to 0.2.0 did not. */
+	/**
+	 * The node that wrote the file, and so owns the brick. Added by `ControllerState.setState`; absent up to version
+	 * 0.2.0.
+	 */
 	readonly node?: NodeUuid | undefined;
 }
 
 /**
- * Whether this node is a config server that does not know its brick. That is a reinstalled machine with the identity of a lost one, as
- * GlusterFS advises: it learns only from the others that it is a server.
+ * Whether this node is in the server set but has no record of a brick. This happens when a reinstalled machine reuses
+ * the UUID of a lost one, as GlusterFS advises, and learns from its peers that it is a server.
  */
 export const lacksBrick = (state: NodeState | undefined, self: NodeUuid): boolean =>
 	state?.brick === null && state.pending === null && hasServer(state.set, self);
@@ -61,7 +67,7 @@ export type NodeStateRead =
 	| {readonly kind: 'absent'}
 	| {readonly kind: 'invalid'; readonly problem: string};
 
-/** Whether this node has left the set only to get a new brick, and has not joined again yet. */
+/** Whether this node left the set to rebuild its brick and has not rejoined yet. */
 export const isToRejoin = (state: NodeState | undefined, self: NodeUuid): boolean =>
 	state?.rejoinsAfter !== undefined && state.brick === null && !hasServer(state.set, self);
 
@@ -95,7 +101,7 @@ const subjectOf = (from: ServerSet, to: ServerSet): NodeUuid | undefined =>
 	to.servers.find(s => !hasServer(from, s.uuid))?.uuid ??
 	from.servers.find(s => !hasServer(to, s.uuid))?.uuid;
 
-/** Format 1 held only the next set; the change is reconstructed from it. */
+/** Reconstructs the pending change of format 1, which stored only the next set. */
 const changeOf = (from: ServerSet, to: ServerSet): SetChange | undefined => {
 	const subject = subjectOf(from, to);
 	if (subject === undefined) return undefined;
@@ -116,15 +122,16 @@ const stateSchema: z.ZodType<NodeState> = z
 	.discriminatedUnion('format', [currentSchema, firstSchema], {
 		error: 'unknown format: it was written by another version of HekaFS',
 	})
-	.refine(s => s.set.filesystemId === s.filesystemId, 'its set belongs to another filesystem');
+	.refine(s => s.set.filesystemId === s.filesystemId, 'the server set belongs to another filesystem');
 
-/** Reads `state.json`, of this format or the one before; `null` (there is no such file) is `absent`. */
+/** Parses `state.json` in format 1 or 2. `null` stands for a missing file and yields `absent`. */
 export const parseNodeState = (bytes: Uint8Array | null): NodeStateRead => {
 	if (bytes === null) return {kind: 'absent'};
 	const decoded = decodeJson(bytes, stateSchema, MAX_STATE_BYTES);
 	return decoded.ok ? {kind: 'state', state: decoded.value} : {kind: 'invalid', problem: decoded.problem};
 };
 
+/** Serializes `state.json`. */
 export const formatNodeState = ({
 	format,
 	filesystemId,

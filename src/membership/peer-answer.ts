@@ -1,8 +1,11 @@
-/** The result of asking one member for its status report. */
+/** The result of polling one member for its status report. */
 import {type NodeUuid} from './ids.ts';
 import {type StatusReport} from './report.ts';
 
-/** What a node says about itself to an unauthenticated peer. Used only for advice, and to refuse bootstrapping a second filesystem. */
+/**
+ * What a node discloses to an unauthenticated peer. Used only for advice, and to refuse bootstrapping a second
+ * filesystem.
+ */
 export type ClusterClaim = 'nothing' | 'filesystem' | 'keyring';
 
 export type PeerAnswer =
@@ -13,19 +16,19 @@ export type PeerAnswer =
 			readonly address: string;
 			readonly elapsedMs: number;
 	  }
-	/** No answer in time, at any address: the node may be down, cut off, or without hekafsd. */
+	/** No address responded in time: the node may be down, partitioned, or not running hekafsd. */
 	| {readonly kind: 'silent'; readonly problem: string}
 	/** The two nodes do not accept each other's keys. `has` is absent if the peer does not speak TLS. */
 	| {readonly kind: 'untrusted'; readonly problem: string; readonly has?: ClusterClaim}
-	/** An answer came, but not this member's report. */
+	/** The response was not this member's report. */
 	| {
 			readonly kind: 'invalid';
 			readonly problem: string;
 			readonly address: string;
-			/** The node that answered instead of the member, if it was another one. */
+			/** Set if a different node responded at the member's address. */
 			readonly other?: NodeUuid;
 	  };
 
-/** Whether an untrusted peer says that it belongs to a cluster. */
+/** Whether an untrusted peer claims to belong to a cluster. */
 export const claimsCluster = (answer: PeerAnswer): boolean =>
 	answer.kind === 'untrusted' && answer.has !== undefined && answer.has !== 'nothing';

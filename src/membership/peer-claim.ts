@@ -23,6 +23,7 @@ const claimSchema = z.object({
 });
 
 /**
+ * Extracts a peer's claims from a status report of any version.
  * @param body The response to `GET /v1/status`.
  * @returns Null if the body is not a status report.
  */

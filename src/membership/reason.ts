@@ -1,6 +1,8 @@
-/** Why the gate is not open, or why the filesystem is not healthy: stable codes, sentences, remedies. */
+/**
+ * Reasons explain why the gate is closed or the filesystem is not healthy: a stable code, a description and a remedy.
+ */
 
-/** The codes; `docs/OPERATING.md` has an entry for each. Never renamed, never reused. */
+/** Each code has an entry in `docs/OPERATING.md`. Scripts depend on them, so do not rename or reuse one. */
 export const REASON_CODES = [
 	'starting',
 	'no-filesystem',
@@ -32,17 +34,20 @@ export const REASON_CODES = [
 ] as const;
 export type ReasonCode = (typeof REASON_CODES)[number];
 
-/** The longest text or remedy. Nodes and commands refuse a report with a longer one. */
+/** Maximum length of a text or remedy. A status report with a longer one is rejected. */
 export const MAX_REASON_LENGTH = 2000;
 
 export interface Reason {
 	readonly code: ReasonCode;
-	/** The problem, with the name of the node or marker file. */
+	/** The problem, naming the node or file. Lower case without a final period, because it is chained into errors. */
 	readonly text: string;
-	/** Advice for the reader. */
+	/** What the admin should do, in full sentences. */
 	readonly remedy: string;
 }
 
-/** One line of the `reason` file: code, sentence, what to do; tabs and newlines in foreign text are replaced. */
+/**
+ * Formats one line of the `reason` file: code, text and remedy, separated by tabs. Tabs and newlines within them
+ * become spaces.
+ */
 export const formatReason = (reason: Reason): string =>
 	[reason.code, reason.text, reason.remedy].map(part => part.replaceAll(/[\t\n\r]/g, ' ')).join('\t');

@@ -1,15 +1,15 @@
-/** The texts of the sentinel files, made from the status report: one fact a line, for shell scripts. Pure. */
+/** Renders the sentinel files from the status report, one item per line for shell scripts. Pure. */
 import {formatReason} from './reason.ts';
 import {type Member, reportForAll, type StatusReport} from './report.ts';
 
 const lines = (rows: readonly string[]): string => rows.map(row => `${row}\n`).join('');
 
-/** A field can't contain tabs and newlines. */
+/** Replaces the characters that separate fields and lines. */
 const field = (text: string): string => text.replaceAll(/[\t\n\r]/g, ' ');
 
 /**
- * Text by the name of the sentinel file (docs/INTERFACE.md has the columns).
- * `version`, `metrics` and `control` are not made from the report.
+ * Renders the sentinel files, keyed by file name. docs/INTERFACE.md describes the columns. `version`, `metrics` and
+ * `control` do not come from the report.
  */
 export const sentinelTexts = (report: StatusReport): Readonly<Record<string, string>> => ({
 	healthy: '',
@@ -31,24 +31,29 @@ export const sentinelTexts = (report: StatusReport): Readonly<Record<string, str
 	),
 });
 
-/** The state of a server's brick, for people. This node's own brick may run although its mount is not connected to it. */
+/**
+ * Describes the state of a server's brick. The local brick may be running although the mount is not connected to it.
+ */
 export const brickWord = (
 	{node, brick}: Pick<StatusReport, 'node' | 'brick'>,
 	{uuid, up}: StatusReport['servers'][number],
-): 'up' | 'down' | 'runs, not reached' =>
-	up ? 'up' : uuid === node.uuid && brick?.running === true ? 'runs, not reached' : 'down';
+): 'up' | 'down' | 'running, unreachable' =>
+	up ? 'up' : uuid === node.uuid && brick?.running === true ? 'running, unreachable' : 'down';
 
-/** The state of glusterd's connection to a member, for people. glusterd takes minutes to notice that a machine is cut off. */
+/**
+ * Describes glusterd's connection to a member. glusterd takes minutes to detect a partition, so its view may be stale.
+ */
 export const connectionWord = ({connected, answers, joined}: Member): string =>
 	connected
 		? answers === false && joined !== false
-			? 'connected, as it last knew'
+			? 'connected (may be stale)'
 			: 'connected'
 		: 'disconnected';
 
 /**
- * Text after the number of heals while a server is down. Its needs can be counted only when it is back, and until then GlusterFS heals
- * nothing among the others either (findings/gluster-heals-wait-for-all-bricks.sh).
+ * Returns the qualifier that follows the heal count while a server is down; empty if all are up. The heals for that
+ * server can be counted only after it returns, and until then GlusterFS does not heal among the other servers either
+ * (findings/gluster-heals-wait-for-all-bricks.sh).
  */
 export const healsAmong = ({servers, heals}: Pick<StatusReport, 'servers' | 'heals'>): string => {
 	if (servers.every(({up}) => up)) return '';

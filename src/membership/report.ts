@@ -1,4 +1,4 @@
-/** The status report: the answer to `GET /v1/status`, which peers read and `hfs_config status` shows. */
+/** The status report: the response to `GET /v1/status`, which peers poll and `hfs_config status` displays. */
 import * as z from 'zod';
 import {type ServerClock, serverClocksSchema} from './brick-clock.ts';
 import {cleanText, decodeJson} from './decode.ts';
@@ -28,33 +28,33 @@ export interface Member {
 	readonly addresses: readonly string[];
 	/** According to glusterd. */
 	readonly connected: boolean;
-	/** Whether its hekafsd answered when it was last asked; undefined before the first time. */
+	/** Whether its hekafsd responded to the last poll; undefined before the first poll. */
 	readonly answers?: boolean | undefined;
 	/** Whether this node's keyring lists a valid key for it. */
 	readonly joined?: boolean | undefined;
 }
 
 interface CopyReport {
-	/** Whether reads come from the copy now. */
+	/** Whether reads are currently served from the mirror. */
 	readonly serving: boolean;
-	/** When the last look at the whole filesystem began, ISO 8601; null: there is no copy. */
+	/** When the last full scan began, ISO 8601; null if there is no mirror. */
 	readonly checkedAt: string | null;
-	/** When this node's own changes were last copied. */
+	/** When local changes were last mirrored. */
 	readonly updatedAt: string | null;
 	/** Since `checkedAt`. */
 	readonly ageSeconds: number | null;
 	readonly files: number;
-	/** Of content. */
+	/** Total size of the file contents. */
 	readonly bytes: number;
-	/** Whether the last look found no change: then all files are as of one moment. */
+	/** Whether the last scan found no change, in which case the mirror is a consistent snapshot. */
 	readonly quiet: boolean;
-	/** Whether it has all changes by this node's users. Absent in the reports of version 0.2.0. */
+	/** Whether the mirror has all changes made on this node. Absent in reports of version 0.2.0. */
 	readonly complete?: boolean | undefined;
-	/** Files that the last look could not read; the copy has their previous content. */
+	/** Files that the last scan could not read. The mirror retains their previous content. */
 	readonly unreadable: number;
-	/** How long the last look took. */
+	/** Duration of the last scan. */
 	readonly lookMs: number;
-	/** Why the copy is not renewed. */
+	/** Why the mirror is not being updated. */
 	readonly problem: string | null;
 }
 
@@ -63,47 +63,47 @@ export interface PluginsReport {
 		readonly name: string;
 		/** Patterns of the paths that it checks. */
 		readonly patterns: readonly string[];
-		/** Whether it gave no answer the last time. */
+		/** Whether its last run produced no result. */
 		readonly failing: boolean;
-		/** Numbers of contents since it was loaded, by result. */
+		/** Validations since it was loaded, by result. */
 		readonly accepted: number;
 		readonly refused: number;
 		readonly failed: number;
 	}>;
 	readonly hooks: ReadonlyArray<{
 		readonly name: string;
-		/** Patterns of the paths after whose change it runs. */
+		/** Patterns of the paths whose changes trigger it. */
 		readonly patterns: readonly string[];
-		/** `failing`: it has failed several times in a row, and is tried again only after a change. */
+		/** `failing`: failed several times in a row, and is retried only after another change. */
 		readonly state: 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
-		/** Numbers of runs since hekafsd started, by result. */
+		/** Runs since hekafsd started, by result. */
 		readonly succeeded: number;
 		readonly failed: number;
-		/** The last run that has ended; without an exit code when it was killed. */
+		/** The last finished run. `exitCode` is null if the hook was killed. */
 		readonly last: {readonly at: string; readonly exitCode: number | null; readonly tookMs: number} | null;
 		readonly lastError: {readonly at: string; readonly message: string} | null;
 	}>;
-	/** Files that can't be used, and why. */
+	/** Plugin files that cannot be used, and why. */
 	readonly problems: ReadonlyArray<{readonly name: string; readonly problem: string}>;
 }
 
 export interface StatusReport {
 	/** Version 0.2 wrote and accepts only format 1, so it does not act on the reports of later versions. */
 	readonly format: 2;
-	/** Version of the program that answers. */
+	/** Version of the reporting hekafsd. */
 	readonly version: string;
 	readonly node: {readonly uuid: NodeUuid; readonly hostname: string};
 	/** ISO 8601. */
 	readonly time: string;
 	readonly backend: 'gluster' | 'local';
 	readonly filesystemId: FilesystemId | null;
-	/** The last set that this node has verified; null when there is none, or while this node founds the filesystem. */
+	/** The last set that this node verified; null if there is none, and during a bootstrap. */
 	readonly set: ServerSet | null;
-	/** The highest attempt to change that set that has ended without effect, as far as this node knows (docs/MEMBERSHIP.md). */
+	/** The highest attempt to change that set that this node knows to be aborted (docs/MEMBERSHIP.md). */
 	readonly closed?: number;
 	/** `Keyring.digest`. A peer with another digest synchronizes the keyring. */
 	readonly keyring?: string | undefined;
-	/** The new set of the change that this node carries out now. */
+	/** The target set of the change that this node is coordinating. */
 	readonly acting?: SetId | undefined;
 	/** Whether this node is in the set, and so should run a brick. */
 	readonly serving: boolean;
@@ -114,20 +114,20 @@ export interface StatusReport {
 	readonly reasons: readonly Reason[];
 	readonly servers: ReadonlyArray<{readonly uuid: NodeUuid; readonly address: string; readonly up: boolean}>;
 	readonly members: readonly Member[];
-	/** Null while they can't be counted. */
+	/** Null while heals cannot be counted. */
 	readonly heals: {readonly pending: number; readonly splitBrain: number} | null;
-	/** This node's verified copy; null when it keeps none. */
+	/** This node's mirror; null if it has none. */
 	readonly copy: CopyReport | null;
 	/** This node's validators and hooks; null when there are none. */
 	readonly plugins: PluginsReport | null;
-	/** The times of the last changes of the servers' bricks, as this config server remembers them. */
+	/** The rollback stamps of the servers' bricks, as this config server remembers them. */
 	readonly clocks?: readonly ServerClock[] | undefined;
 	readonly mountpoint: string;
 }
 
 /**
- * The report for everybody who reaches port 8080 or reads `.hekafs/status`: without patterns and messages of plugins, which can tell paths
- * and quote files. The fields stay, since other nodes parse them.
+ * Redacts the report for unauthenticated readers of port 8080 and `.hekafs/status`. Plugin patterns and messages can
+ * reveal paths and file contents, so they are emptied. The fields remain because other nodes parse them.
  */
 export const reportForAll = (report: StatusReport): StatusReport => {
 	if (report.plugins === null) return report;
@@ -146,7 +146,7 @@ export const reportForAll = (report: StatusReport): StatusReport => {
 	};
 };
 
-/** The report for another node. It lists only that node as a member, so that its size does not grow with the cluster. */
+/** Trims the report for a peer: lists only that peer as a member, so that the size does not grow with the cluster. */
 export const reportForMember = (report: StatusReport, uuid: string): StatusReport => ({
 	...report,
 	members: report.members.filter(member => member.uuid === uuid),
@@ -156,7 +156,7 @@ export type ReportRead =
 	| {readonly kind: 'report'; readonly report: StatusReport}
 	| {readonly kind: 'invalid'; readonly problem: string};
 
-/** Longer answers of peers are refused; real ones have some kilobytes. */
+/** Longer responses are rejected. A real report takes a few kilobytes. */
 export const MAX_REPORT_BYTES = 256 * 1024;
 const MAX_VERSION_LENGTH = 64;
 const MAX_HOSTNAME_LENGTH = 253;
@@ -165,7 +165,7 @@ const MAX_MEMBERS = 1024;
 const MAX_ADDRESSES = 16;
 const MAX_PLUGINS = 1024;
 
-/** Text of another node, for people: its control characters must not reach a terminal. */
+/** Display text from another node, whose control characters must not reach a terminal. */
 const text = (maxLength: number): z.ZodType<string> =>
 	z
 		.string()
@@ -174,7 +174,7 @@ const text = (maxLength: number): z.ZodType<string> =>
 const count = z.number().int().min(0);
 const isKnownCode = (code: string): code is ReasonCode => (REASON_CODES as readonly string[]).includes(code);
 
-/** Reasons with an unknown code come from a newer version. They are left out, not refused: clusters are upgraded node by node. */
+/** Unknown codes come from a newer version. They are dropped instead of rejected, to allow rolling upgrades. */
 const reasonsSchema = z
 	.array(
 		z.object({
@@ -273,10 +273,10 @@ const reportSchema: z.ZodType<StatusReport> = z
 	})
 	.refine(
 		r => r.set === null || r.set.filesystemId === r.filesystemId,
-		'its set belongs to another filesystem than the report',
+		'the server set belongs to a different filesystem than the report',
 	);
 
-/** Reads a peer's answer. Unknown extra keys are ignored; a wrong type, size or address makes it invalid. */
+/** Parses a peer's report. Unknown keys are ignored; a wrong type, size or address makes the report invalid. */
 export const parseReport = (bytes: Uint8Array): ReportRead => {
 	const decoded = decodeJson(bytes, reportSchema, MAX_REPORT_BYTES);
 	return decoded.ok ? {kind: 'report', report: decoded.value} : {kind: 'invalid', problem: decoded.problem};

@@ -1,10 +1,10 @@
-/** Schemas of the model's values, shared by the formats that carry them: strict on types and sizes, blind to extra keys. */
+/** Schemas shared by the on-disk and wire formats. They check types and sizes strictly and ignore unknown keys. */
 import * as z from 'zod';
 import {isAddress} from './address.ts';
 import {type Epoch, type FilesystemId, isUuid, type NodeUuid, parseEpoch, type SetId} from './ids.ts';
 import {makeServerSet, type Server, type ServerSet} from './server-set.ts';
 
-/** A set with more servers was not made on purpose. */
+/** Sanity limit on the size of a server set. */
 export const MAX_SERVERS = 16;
 /** Longest absolute path that a state file may name. */
 const MAX_PATH_LENGTH = 4096;
@@ -15,7 +15,7 @@ export const nodeUuidSchema: z.ZodType<NodeUuid> = uuid.transform(text => text a
 export const filesystemIdSchema: z.ZodType<FilesystemId> = uuid.transform(text => text as FilesystemId);
 export const epochSchema: z.ZodType<Epoch> = z
 	.number()
-	.refine(value => parseEpoch(value) !== undefined, 'not an epoch (a whole number from 1)')
+	.refine(value => parseEpoch(value) !== undefined, 'not an epoch (an integer of at least 1)')
 	.transform(value => value as Epoch);
 export const setIdSchema: z.ZodType<SetId> = z
 	.string()
@@ -25,14 +25,14 @@ export const addressSchema = z.string().refine(isAddress, 'not a host name or IP
 export const portSchema = z.number().int().min(1).max(65_535);
 /** ISO 8601 in UTC, as `Date.prototype.toISOString` writes it. */
 export const timeSchema = z.iso.datetime();
-/** The problem with a format number that this program does not know. */
+/** The error text for an unsupported format number. */
 export const UNKNOWN_FORMAT = 'unknown format: it was written by another version of HekaFS';
 export const formatSchema = z.literal(1, {error: UNKNOWN_FORMAT});
 /** Absolute, without NUL and newline. */
 export const pathSchema = z
 	.string()
 	.max(MAX_PATH_LENGTH)
-	// oxlint-disable-next-line no-control-regex -- NUL can't stand in a path
+	// oxlint-disable-next-line no-control-regex -- a path cannot contain NUL
 	.regex(/^\/[^\u0000\n\r]*$/, 'not an absolute path');
 
 const serverSchema: z.ZodType<Server> = z.object({
@@ -41,10 +41,10 @@ const serverSchema: z.ZodType<Server> = z.object({
 	port: portSchema,
 });
 
-/** A number that several nodes increment; JSON keeps it exactly. */
+/** A non-negative integer that JSON represents exactly. */
 export const counterSchema = z.number().int().min(0).max(Number.MAX_SAFE_INTEGER);
 
-/** Refuses an empty list, and a server that occurs twice. */
+/** Rejects an empty list and duplicate servers. */
 export const serverSetSchema: z.ZodType<ServerSet> = z
 	.object({
 		filesystemId: filesystemIdSchema,
@@ -54,13 +54,13 @@ export const serverSetSchema: z.ZodType<ServerSet> = z
 			.array(serverSchema)
 			.min(1)
 			.max(MAX_SERVERS)
-			.refine(list => new Set(list.map(s => s.uuid)).size === list.length, 'a server stands twice'),
+			.refine(list => new Set(list.map(s => s.uuid)).size === list.length, 'a server is listed twice'),
 	})
 	.transform(({filesystemId, epoch, attempt, servers}) =>
 		makeServerSet(filesystemId, epoch, servers, attempt),
 	);
 
-/** A set with its keys in the order in which our files have them. */
+/** Returns a set as a plain object, with its keys in on-disk order. */
 export const plainServerSet = (set: ServerSet): object => ({
 	filesystemId: set.filesystemId,
 	epoch: set.epoch,

@@ -18,32 +18,35 @@ export interface ServerSet {
 	readonly filesystemId: FilesystemId;
 	readonly epoch: Epoch;
 	/**
-	 * Distinguishes the sets that were tried for one epoch, of which at most one is decided; grows with each attempt. 0 in the founding
-	 * set, and in sets recorded before there were attempts.
+	 * Distinguishes the sets proposed for one epoch, of which at most one is decided; grows with each attempt. 0 in the
+	 * bootstrap set, and in sets recorded before attempts existed.
 	 */
 	readonly attempt: number;
 	readonly servers: readonly Server[];
 }
 
-/** A set of these servers in this order. Throws a TypeError on an empty list or a UUID that occurs twice, which are programming errors. */
+/**
+ * Creates a set of these servers, in this order.
+ * @throws TypeError if the list is empty or contains a UUID twice.
+ */
 export const makeServerSet = (
 	filesystemId: FilesystemId,
 	epoch: Epoch,
 	servers: readonly Server[],
 	attempt = 0,
 ): ServerSet => {
-	if (servers.length === 0) throw new TypeError('a server set has at least one server');
+	if (servers.length === 0) throw new TypeError('a server set needs at least one server');
 	if (new Set(servers.map(s => s.uuid)).size !== servers.length)
-		throw new TypeError('a server stands twice in the set');
+		throw new TypeError('a server is listed twice in the set');
 	return {filesystemId, epoch, attempt, servers: [...servers]};
 };
 
-/** A set never changes, and sets are compared often. */
+/** Cache for `computeSetId`: sets are immutable and compared often. */
 const ids = new WeakMap<ServerSet, SetId>();
 
 /**
- * Derived from the filesystem, the epoch, the attempt and the servers' UUIDs in their order; addresses may change without a new set.
- * Without an attempt, the id is that of earlier versions, which sorted the servers by UUID.
+ * Hashes the filesystem ID, the epoch, the attempt and the servers' UUIDs in order. Addresses are excluded, since they
+ * may change within an epoch. With attempt 0 the ID equals that of earlier versions, which sorted the servers by UUID.
  */
 export const setIdOf = (set: ServerSet): SetId => {
 	const known = ids.get(set);
@@ -62,13 +65,15 @@ export const setIdOf = (set: ServerSet): SetId => {
 	return id;
 };
 
+/** Whether the node is a server of the set. */
 export const hasServer = (set: ServerSet, uuid: NodeUuid): boolean => set.servers.some(s => s.uuid === uuid);
 
-/** Same filesystem, epoch, attempt and UUIDs in the same order. */
+/** Whether two sets have the same filesystem, epoch, attempt and ordered UUIDs. */
 export const sameSet = (a: ServerSet, b: ServerSet): boolean => setIdOf(a) === setIdOf(b);
 
 /**
- * The number of servers that are a majority. Of an even number, AFR also accepts half of them with the first child (`quorum-type auto`).
+ * The size of a strict majority. In an even set, AFR also accepts half if that includes the first server (`quorum-type
+ * auto`).
  */
 export const majorityOf = (set: ServerSet): number => Math.floor(set.servers.length / 2) + 1;
 

@@ -1,4 +1,4 @@
-/** The verdict: whether the mounted server set agrees with what is stored inside the filesystem. Pure and total. */
+/** The verdict: whether the mounted server set matches the set record and markers stored in the volume. Pure. */
 import {type Generation, type NodeUuid} from './ids.ts';
 import {isMarkerName, type MarkerRead, type RecordRead} from './marker.ts';
 import {reasonFor} from './reasons.ts';
@@ -10,12 +10,12 @@ export type Verdict =
 	| {
 			readonly kind: 'disagreed';
 			readonly reasons: readonly Reason[];
-			/** The set that the filesystem itself records, if it can be read: the one to mount instead. */
+			/** The set that the volume records, if readable. This is the set to mount instead. */
 			readonly recorded: ServerSet | undefined;
 	  }
 	| {readonly kind: 'unknown'; readonly reasons: readonly Reason[]};
 
-/** The result of one look through the mount in use. */
+/** The result of one successful probe of a mount. */
 export interface MountView {
 	readonly generation: Generation;
 	/** The set that this generation was mounted with. */
@@ -27,9 +27,10 @@ export interface MountView {
 }
 
 /**
- * Judges what was read through a mount (P1, P3). `agreed` only if the record is the mounted set (filesystem, epoch, servers), the markers
- * are exactly those of its servers, and enough servers are up to write. `unknown` without a quorum, when the data may be old, or without
- * valid data. Otherwise each difference is a reason.
+ * Checks a probe's result against the mounted set (P1, P3).
+ * @returns `agreed` if the record equals the mounted set, the markers are exactly those of its servers, and a quorum
+ *   is up. `unknown` if there is no quorum, so that the data may be stale, or no valid data. Otherwise `disagreed`,
+ *   with one reason per difference.
  */
 export const judge = ({generation, mounted, up, record, markers}: MountView): Verdict => {
 	const reasons: Reason[] = [];
@@ -65,15 +66,16 @@ const judgeRecord = (read: RecordRead, mounted: ServerSet): Reason | undefined =
 	return sameSet(set, mounted) ? undefined : reasonFor.epochDiffers('.hekafs/set', set, mounted);
 };
 
-/** Compares one marker with the mounted set. @returns undefined when they agree */
+/** Returns the reason why a marker contradicts the mounted set, if it does. */
 const judgeMarker = (read: MarkerRead, mounted: ServerSet): Reason | undefined => {
 	if (read.kind === 'invalid') return reasonFor.markerInvalid(read.name, read.problem);
 	const {name, marker} = read;
-	if (name !== marker.uuid) return reasonFor.markerInvalid(name, `it is the marker of ${marker.uuid}`);
+	if (name !== marker.uuid)
+		return reasonFor.markerInvalid(name, `the content belongs to server ${marker.uuid}`);
 	if (marker.filesystemId !== mounted.filesystemId)
 		return reasonFor.filesystemDiffers(`marker ${name}`, marker.filesystemId, mounted.filesystemId);
 	if (!hasServer(mounted, marker.uuid)) return reasonFor.markerForeign(name, marker, mounted);
-	// A server has joined after the mounted set was made, so there is a newer set.
+	// This server joined after the mounted epoch, so a newer set exists.
 	if (marker.since > mounted.epoch) return reasonFor.epochDiffers(`marker ${name}`, marker.since, mounted);
 	return undefined;
 };

@@ -1,13 +1,14 @@
 /**
- * How the servers of a set decide on the next one: pure. Each change S → S′ is one decision between `go` and `abort`, made by a quorum of
- * S. The protocol is Paxos for one binary value: `prepare` is the promise at ballot 0, which belongs to the acting node. A server that
- * settles a change that was cut off takes a higher ballot (docs/MEMBERSHIP.md).
+ * The voting rules by which the servers of a set S decide on the next set S′. Each change is one decision between `go`
+ * and `abort`, made by a quorum of S with single-decree Paxos. `prepare` is the promise for ballot 0, which belongs to
+ * the coordinator. A server that recovers an interrupted change uses a higher ballot. Pure.
+ * @see docs/MEMBERSHIP.md
  */
 import {type SetChange} from './change.ts';
 import {type NodeUuid} from './ids.ts';
 import {hasQuorum, sameSet, type ServerSet} from './server-set.ts';
 
-/** `go`: S′ follows S. `abort`: S goes on, and this attempt is over. */
+/** `go`: S′ replaces S. `abort`: S stays in use, and the attempt is over. */
 export type Word = 'go' | 'abort';
 
 interface Accepted {
@@ -15,24 +16,24 @@ interface Accepted {
 	readonly word: Word;
 }
 
-/** A change that this server has recorded and that is not over. While it exists, the server does not serve S. */
+/** An unfinished change that this server has recorded. While it exists, the server does not serve S. */
 export interface Pending {
 	readonly change: SetChange;
-	/** The highest ballot that the server has promised; it refuses lower ones. */
+	/** The highest ballot that the server has promised. Lower ballots are rejected. */
 	readonly promised: number;
 	readonly accepted: Accepted | null;
 }
 
-/** A server's record, on its disk, of the decisions on the set after its own. */
+/** A server's persistent Paxos acceptor state for the change of its current set. */
 export interface Voter {
 	readonly set: ServerSet;
-	/** All attempts up to this one are over without effect: none was or will be decided. */
+	/** All attempts up to this one are aborted: none was or will be decided as `go`. */
 	readonly closed: number;
 	readonly pending: Pending | null;
 }
 
 export type Ask =
-	/** Stop serving S, and wait for the outcome. */
+	/** Stop serving S and wait for the decision. */
 	| {readonly kind: 'prepare'}
 	| {readonly kind: 'promise'; readonly ballot: number}
 	| {readonly kind: 'accept'; readonly ballot: number; readonly word: Word}
@@ -43,11 +44,11 @@ export type Answer =
 	| {readonly kind: 'yes'; readonly accepted: Accepted | null}
 	/** The server has promised a higher ballot. */
 	| {readonly kind: 'later'; readonly promised: number}
-	/** The server takes part in an earlier attempt that is not over. */
+	/** The server is taking part in an earlier, unfinished attempt. */
 	| {readonly kind: 'busy'}
-	/** The server takes part in a later attempt, and so never again in this one. */
+	/** The server is taking part in a later attempt, so it will never vote in this one. */
 	| {readonly kind: 'never'; readonly attempt: number}
-	/** The attempt is over without effect: a quorum has aborted it or a later one. */
+	/** A quorum has aborted this attempt or a later one. */
 	| {readonly kind: 'closed'; readonly closed: number}
 	/** The server has moved on to another set. */
 	| {readonly kind: 'moved'; readonly set: ServerSet}
@@ -55,8 +56,8 @@ export type Answer =
 	| {readonly kind: 'behind'};
 
 /**
- * One server's answer to one question about a change, and the state that it must write to its disk before it answers. Total; asking again
- * changes nothing.
+ * Applies one request to a server's acceptor state. Idempotent; never throws.
+ * @returns The response, and the state that must be persisted before the response is sent.
  */
 export const vote = (
 	before: Voter,
@@ -84,8 +85,8 @@ export const vote = (
 };
 
 /**
- * A node that asks about a change from a set has verified that set. So if this voter still has a pending change to the same set, that
- * change was decided and recorded, and the set becomes the voter's own.
+ * A node that requests a change from a set has verified that set. If this voter still has a pending change *to* that
+ * set, the change must have been decided and recorded, so the voter advances to the set.
  */
 const caughtUp = (voter: Voter, from: ServerSet): Voter =>
 	voter.pending !== null && sameSet(voter.pending.change.to, from)
@@ -93,9 +94,9 @@ const caughtUp = (voter: Voter, from: ServerSet): Voter =>
 		: voter;
 
 /**
- * An attempt that a quorum aborted proves that no earlier one was decided: the voters no longer took part in any. A forced attempt was
- * aborted only by the remaining server: the server given up, as the first of two, may have decided an earlier attempt alone, and may come
- * back with it.
+ * A quorum's abort proves that no earlier attempt was decided, since those voters no longer took part in any. A forced
+ * attempt is different, because only the remaining server aborted it: the lost server, as the first of two, may have
+ * decided an earlier attempt alone and may return with it.
  */
 const abandoned = ({set, closed, pending}: Voter, {to, forced}: SetChange): Voter => {
 	const isOver = forced
@@ -104,7 +105,7 @@ const abandoned = ({set, closed, pending}: Voter, {to, forced}: SetChange): Vote
 	return {set, closed: forced ? closed : to.attempt, pending: isOver ? null : pending};
 };
 
-/** The answer of a server that takes part in the change, and what it remembers of the change from then on. */
+/** Returns the new pending state and the response of a server that takes part in the change. */
 const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): readonly [Pending, Answer] => {
 	const yes: Answer = {kind: 'yes', accepted: pending.accepted};
 	const later: Answer = {kind: 'later', promised: pending.promised};
@@ -124,7 +125,7 @@ const answerOf = (pending: Pending, ask: Exclude<Ask, {kind: 'abandon'}>): reado
 	}
 };
 
-/** Whether these servers may decide: by AFR's quorum rule on the old set or, on the operator's word, if they are all that remain. */
+/** Whether these servers can decide: an AFR quorum of the old set or, for a forced change, all remaining servers. */
 export const mayDecide = ({from, to, forced}: SetChange, servers: ReadonlySet<NodeUuid>): boolean =>
 	forced ? to.servers.every(s => servers.has(s.uuid)) : hasQuorum(from, servers);
 
@@ -133,10 +134,10 @@ export type Answers = ReadonlyMap<NodeUuid, Answer>;
 export type VoteOutcome =
 	| {readonly kind: 'decided'; readonly word: Word}
 	| {readonly kind: 'moved'; readonly set: ServerSet}
-	/** These answers don't settle it. `promised`: the highest ballot in them. */
+	/** The responses are inconclusive. `promised` is the highest ballot among them. */
 	| {readonly kind: 'open'; readonly promised: number};
 
-/** The outcome that a single answer proves. */
+/** Returns the outcome if a single response proves it. */
 const settled = (answers: Answers): VoteOutcome | undefined => {
 	for (const answer of answers.values()) {
 		if (answer.kind === 'moved') return answer;
@@ -154,8 +155,9 @@ const among = (answers: Answers, kinds: readonly Answer['kind'][]): ReadonlySet<
 	new Set([...answers].filter(([, answer]) => kinds.includes(answer.kind)).map(([uuid]) => uuid));
 
 /**
- * The word to propose after a quorum's promises: the one accepted in the highest ballot, else `abort`, since then `go` can't have been
- * decided. A voter that answers `never` counts: it has accepted nothing and never will.
+ * Evaluates Paxos phase 1. With a quorum of promises, proposes the decision accepted in the highest ballot, or `abort`
+ * if there is none, since `go` cannot have been decided then. A `never` response counts as a promise: that voter has
+ * accepted nothing and never will.
  */
 export const afterPromises = (
 	change: SetChange,
@@ -170,7 +172,7 @@ export const afterPromises = (
 	return {kind: 'propose', word: accepted[0]?.word ?? 'abort'};
 };
 
-/** The outcome after the servers were asked to accept a word. */
+/** Evaluates Paxos phase 2: whether a quorum accepted the proposed decision. */
 export const afterAccepts = (change: SetChange, word: Word, answers: Answers): VoteOutcome => {
 	const known = settled(answers);
 	if (known !== undefined) return known;
@@ -178,11 +180,12 @@ export const afterAccepts = (change: SetChange, word: Word, answers: Answers): V
 	return mayDecide(change, counted) ? {kind: 'decided', word} : open(answers);
 };
 
-/** More than a set can have servers, so two nodes never use the same ballot. */
+/** Exceeds the maximum set size, so that no two servers use the same ballot. */
 const BALLOT_OWNERS = 32;
 
 /**
- * The first ballot of this node above `promised`. All nodes outside of S share one ballot number: of these, only the acting one may settle.
+ * Returns this node's first ballot above `promised`. All nodes outside S share one series of ballots, because only the
+ * coordinator among them may run a recovery.
  */
 export const ballotAbove = (promised: number, change: SetChange, self: NodeUuid): number => {
 	const place = change.from.servers.findIndex(server => server.uuid === self);
@@ -190,9 +193,11 @@ export const ballotAbove = (promised: number, change: SetChange, self: NodeUuid)
 	return (Math.floor(promised / BALLOT_OWNERS) + 1) * BALLOT_OWNERS + owner;
 };
 
-/** Two nodes never use the same attempt: the lower half is the first 32 bits of the node's UUID. */
+/**
+ * The low 32 bits of an attempt are the first 32 bits of the node's UUID, so that no two nodes use the same attempt.
+ */
 const ATTEMPT_OWNERS = 2 ** 32;
 
-/** An attempt of this node above all that it has heard of. */
+/** Returns this node's next attempt number above the highest one known. */
 export const attemptAbove = (heard: number, self: NodeUuid): number =>
 	(Math.floor(heard / ATTEMPT_OWNERS) + 1) * ATTEMPT_OWNERS + Number.parseInt(self.slice(0, 8), 16);

@@ -2,7 +2,7 @@ import test from 'ava';
 import {hostPort, isAddress, isPort} from '../../../src/membership/address.ts';
 
 for (const good of ['h1', 'a.b-c.example', '192.168.122.21', '::1', 'fe80::1', 'node_1', '3com.example', 'A'])
-	test(`an address: ${good}`, t => t.true(isAddress(good)));
+	test(`accepts the address ${good}`, t => t.true(isAddress(good)));
 
 const bad = [
 	'',
@@ -28,14 +28,14 @@ const bad = [
 	'*',
 	'a\u0000',
 ];
-for (const text of bad) test(`no address: ${JSON.stringify(text)}`, t => t.false(isAddress(text)));
+for (const text of bad) test(`rejects the address ${JSON.stringify(text)}`, t => t.false(isAddress(text)));
 
-test('ports', t => {
+test('accepts only integer ports from 1 to 65535', t => {
 	t.true(isPort(1) && isPort(65_535));
 	for (const n of [0, 65_536, 1.5, Number.NaN, -1]) t.false(isPort(n));
 });
 
-test('IPv6 addresses get brackets in front of a port', t => {
+test('brackets an IPv6 address before a port', t => {
 	t.is(hostPort('h1', 80), 'h1:80');
 	t.is(hostPort('::1', 80), '[::1]:80');
 });

@@ -10,7 +10,7 @@ import {
 } from '../../../src/membership/brick-clock.ts';
 import {FILESYSTEM, uuidOf} from '../../support/sample-set.ts';
 
-test('a brick that was made later is newer, whatever the time of day; in one brick the later change is', t => {
+test('orders stamps by epoch first, then by time', t => {
 	t.true(isEarlier({epoch: 2, at: 900}, {epoch: 3, at: 100}));
 	t.false(isEarlier({epoch: 3, at: 100}, {epoch: 2, at: 900}));
 	t.true(isEarlier({epoch: 2, at: 1}, {epoch: 2, at: 2}));
@@ -18,12 +18,12 @@ test('a brick that was made later is newer, whatever the time of day; in one bri
 	t.true(isEarlier(NO_CLOCK, {epoch: 0, at: 1}));
 });
 
-test('a clock never goes back, also when the time of day was set back', t => {
+test('advances a stamp even if the wall clock was set back', t => {
 	t.deepEqual(ticked({epoch: 2, at: 100}, 500), {epoch: 2, at: 500});
 	t.deepEqual(ticked({epoch: 2, at: 100}, 50), {epoch: 2, at: 101});
 });
 
-test('it stands in the brick as text, and anything else is none', t => {
+test('round-trips a stamp as text and rejects other text', t => {
 	const clock = {epoch: 12, at: 1_766_117_000_000};
 	t.is(formatBrickClock(clock), '12 1766117000000');
 	t.deepEqual(parseBrickClock(formatBrickClock(clock)), clock);
@@ -31,7 +31,7 @@ test('it stands in the brick as text, and anything else is none', t => {
 		t.is(parseBrickClock(text), undefined);
 });
 
-test('what is remembered survives a restart, and a damaged file is nothing', t => {
+test('round-trips the stamps file and ignores a damaged one', t => {
 	const clocks = {filesystemId: FILESYSTEM, servers: [{server: uuidOf(1), epoch: 2, at: 3}]};
 	const bytes = Buffer.from(formatBrickClocks(clocks));
 	t.like(parseBrickClocks(bytes), clocks);

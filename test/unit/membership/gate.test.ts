@@ -11,14 +11,14 @@ const gateAt = (clock: {now: number}): {gate: Gate; reader: GateReader} => {
 	return {gate, reader: new GateReader(gate.buffer, now)};
 };
 
-test('it starts closed and refuses', t => {
+test('starts closed and refuses mutations', t => {
 	const reader = new GateReader(createGateBuffer());
 	t.is(reader.state, 'refusing');
 	t.is(reader.enter(1000), 0);
 	t.is(reader.inFlight, 0);
 });
 
-test('open: admits with its generation and counts who is inside', t => {
+test('admits mutations with its generation when open, and counts those in flight', t => {
 	const {gate, reader} = gateAt({now: 0});
 	t.true(gate.set(open));
 	t.false(gate.set(open));
@@ -29,10 +29,10 @@ test('open: admits with its generation and counts who is inside', t => {
 	t.is(gate.inFlight, 0);
 });
 
-test('after `waitAnew` a mutation waits again at a gate that has been `switching` for long', t => {
+test('makes mutations wait again after the wait was restarted', t => {
 	const clock = {now: 0};
 	const gate = new Gate(createGateBuffer(), () => clock.now);
-	// Each look at this reader's clock lets a millisecond pass.
+	// Each read of this clock advances it by a millisecond.
 	const reader = new GateReader(gate.buffer, () => clock.now++);
 	const waitedMs = (): number => {
 		const startMs = clock.now;
@@ -46,12 +46,12 @@ test('after `waitAnew` a mutation waits again at a gate that has been `switching
 	t.true(waitedMs() >= 10);
 });
 
-test('it remembers when the filesystem was last whole', t => {
+test('records when the filesystem was last healed', t => {
 	const {gate, reader} = gateAt({now: 0});
 	gate.set(open);
-	t.is(reader.wholeAtS, 0, 'something is to be healed');
+	t.is(reader.wholeAtS, 0, 'heals are pending');
 	gate.set({...open, state: 'refusing', unhealed: false});
-	t.is(reader.wholeAtS, 0, 'nobody knows');
+	t.is(reader.wholeAtS, 0, 'unknown at a closed gate');
 	const beganS = steadyS();
 	gate.set({...open, unhealed: false});
 	t.true(reader.wholeAtS >= beganS && beganS > 0);
@@ -59,17 +59,17 @@ test('it remembers when the filesystem was last whole', t => {
 	t.true(reader.wholeAtS >= beganS);
 });
 
-test('only an open gate can say that all is healed', t => {
+test('reports healed only while open', t => {
 	const {gate, reader} = gateAt({now: 0});
 	gate.set(open);
 	t.false(reader.isHealed);
 	gate.set({...open, state: 'switching', unhealed: false});
-	t.false(reader.isHealed, 'a silent server may be why it is closed');
+	t.false(reader.isHealed, 'an unresponsive server may have closed the gate');
 	gate.set({...open, unhealed: false});
 	t.true(reader.isHealed);
 });
 
-test('the lease: an open gate that nobody renews closes by itself', t => {
+test('closes when its lease expires', t => {
 	const clock = {now: 2 ** 31 - 100};
 	const {gate, reader} = gateAt(clock);
 	gate.set(open);
@@ -82,20 +82,20 @@ test('the lease: an open gate that nobody renews closes by itself', t => {
 	clock.now += 1;
 	t.is(reader.state, 'switching');
 	t.is(reader.enter(0), 0);
-	// Waits count from when it was over.
+	// The timeout counts from the expiry of the lease.
 	clock.now += 60;
 	t.is(reader.enter(60), 0);
-	t.true(gate.set(open), 'who waits is woken');
+	t.true(gate.set(open), 'waiters are woken');
 	t.is(reader.enter(0), 3);
 	reader.leave();
-	// A switch that begins after it has its own time.
+	// A later switch has its own timeout.
 	clock.now += GATE_LEASE_MS;
 	gate.set({...open, state: 'switching'});
 	clock.now += 61;
 	t.is(reader.enter(60), 0);
 });
 
-test('switching: a mutation waits for its time, then is refused', t => {
+test('refuses a mutation after it has waited at a switching gate', t => {
 	const gate = new Gate();
 	const start = performance.now();
 	gate.set({...open, state: 'switching'});
@@ -104,17 +104,17 @@ test('switching: a mutation waits for its time, then is refused', t => {
 	t.is(gate.inFlight, 0);
 });
 
-test('switching: waits count from when it began, so that they do not add up', t => {
+test('counts timeouts from the start of switching, so that they do not add up', t => {
 	const clock = {now: 1000};
 	const {gate, reader} = gateAt(clock);
 	gate.set({...open, state: 'switching'});
 	clock.now += 61;
-	// Said again, it is still the same switch; a wait of its own would never end on this standing clock.
+	// Setting the state again must not restart the timeout, which would never expire on this frozen clock.
 	gate.set({...open, state: 'switching', degraded: false});
 	t.is(reader.enter(60), 0);
 });
 
-test('switching: a mutation that waits goes on when the gate opens, in the new generation', async t => {
+test('admits a waiting mutation in the new generation when the gate opens', async t => {
 	const gate = new Gate();
 	gate.set({...open, state: 'switching'});
 	const code = `

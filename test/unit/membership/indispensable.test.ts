@@ -1,4 +1,4 @@
-/** Which servers a set can't lose. */
+/** Tests which servers a set cannot lose without losing quorum. */
 import test from 'ava';
 import {FIRST_EPOCH, type FilesystemId, type NodeUuid} from '../../../src/membership/ids.ts';
 import {indispensableServers} from '../../../src/membership/indispensable.ts';
@@ -37,6 +37,6 @@ for (const [servers, upNow, expected] of [
 		[1, 2],
 	],
 ] as const)
-	test(`of {${servers.join()}} with {${upNow.join()}} up, {${expected.join()}} can't be lost`, t => {
+	test(`finds {${expected.join()}} indispensable in {${servers.join()}} with {${upNow.join()}} up`, t => {
 		t.deepEqual(indispensableServers(setOf(...servers), up(...upNow)), expected.map(uuid));
 	});

@@ -7,7 +7,7 @@ const [key, other] = await Promise.all([newKey(), newKey()]);
 const claims = {filesystemId: FS, issuer: uuidOf(1), expiresAt: NOW.getTime() / 1000 + 60, removals: 2};
 const token = issueToken(claims, key);
 
-test('is one word that carries its claims and pins the key of its issuer', t => {
+test('encodes its claims without spaces and pins the key of its issuer', t => {
 	t.regex(token, /^hekafs1\.[\w-]+$/);
 	t.deepEqual(parseToken(token), {...claims, fingerprint: key.fingerprint});
 	t.notThrows(() => verifyToken(token, key, claims, NOW));

@@ -77,7 +77,7 @@ test('a removed node can sign nothing new, but its earlier records stay valid', 
 	t.is(removed.merge(before.revoke(k1.fingerprint, 'removed', k3, NOW).records), removed);
 });
 
-test('a removal voids what the removed node told a stale replica, and all that follows from it', t => {
+test('a removal voids what the removed node sent to a stale replica, and all that depends on it', t => {
 	const stale = base.merge(withKey(base, N3, k4, k3).revoke(k2.fingerprint, 'removed', k4, NOW).records);
 	t.deepEqual(members(stale), [N1, N3, N3]);
 	const removed = base.revoke(k3.fingerprint, 'removed', k1, NOW);

@@ -10,7 +10,7 @@ import {
 } from '../../../src/membership/marker.ts';
 import {bytesOf, markerOf, recordOf, setOf, uuidOf} from '../../support/sets.ts';
 
-test('a marker survives its own format, with stable keys', t => {
+test('round-trips a marker with a stable key order', t => {
 	const marker = markerOf(1);
 	const text = formatMarker(marker);
 	t.deepEqual(parseMarker(uuidOf(1), bytesOf(text)), {kind: 'marker', name: uuidOf(1), marker});
@@ -25,7 +25,7 @@ test('a marker survives its own format, with stable keys', t => {
 	t.true(text.endsWith('}\n'));
 });
 
-test('a record survives its own format, with its servers in their order, and who was given up', t => {
+test('round-trips a record with its server order and forcibly retired server', t => {
 	const record = recordOf(setOf(3, [3, 1, 2]));
 	const text = formatSetRecord(record);
 	t.deepEqual(parseSetRecord(bytesOf(text)), {kind: 'record', record});
@@ -39,12 +39,12 @@ test('a record survives its own format, with its servers in their order, and who
 	t.deepEqual(parseSetRecord(bytesOf(formatSetRecord(forced))), {kind: 'record', record: forced});
 });
 
-test('no record file is absent, an empty one invalid', t => {
+test('treats a missing record as absent and an empty one as invalid', t => {
 	t.deepEqual(parseSetRecord(null), {kind: 'absent'});
-	t.deepEqual(parseSetRecord(bytesOf('')), {kind: 'invalid', problem: 'it is empty'});
+	t.deepEqual(parseSetRecord(bytesOf('')), {kind: 'invalid', problem: 'the content is empty'});
 });
 
-test('extra keys are tolerated, another format is not', t => {
+test('ignores extra keys but rejects another format', t => {
 	t.is(parseMarker('x', bytesOf({...markerOf(1), comment: 'hello'})).kind, 'marker');
 	const future = parseMarker('x', bytesOf({...markerOf(1), format: 2}));
 	t.is(future.kind, 'invalid');
@@ -69,7 +69,7 @@ for (const [name, changes] of spoiled) {
 	});
 }
 
-test('a record with no server, one twice, or too many is invalid', t => {
+test('rejects a record with no, duplicate or too many servers', t => {
 	const record = recordOf(setOf(1, [1, 2]));
 	const withServers = (servers: readonly unknown[]) =>
 		parseSetRecord(bytesOf({...record, set: {...record.set, servers}})).kind;
@@ -80,12 +80,12 @@ test('a record with no server, one twice, or too many is invalid', t => {
 	t.is(withServers(Array.from({length: 17}, (_, i) => ({...server, uuid: uuidOf(i + 1)}))), 'invalid');
 });
 
-test('an oversized marker is refused unread', t => {
+test('rejects an oversized marker without parsing it', t => {
 	const result = parseMarker('x', bytesOf(' '.repeat(MAX_MARKER_BYTES + 1)));
 	t.deepEqual(result, {
 		kind: 'invalid',
 		name: 'x',
-		problem: `it is longer than ${MAX_MARKER_BYTES} bytes`,
+		problem: `the content exceeds ${MAX_MARKER_BYTES} bytes`,
 	});
 });
 
@@ -94,7 +94,7 @@ test('names with a leading dot are not markers', t => {
 	t.true(isMarkerName(uuidOf(1)));
 });
 
-test('hostile bytes never throw', t => {
+test('never throws on hostile bytes', t => {
 	const whole = bytesOf(formatSetRecord(recordOf(setOf(2, [1, 2, 3]))));
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 300}), bytes => {
@@ -109,7 +109,7 @@ test('hostile bytes never throw', t => {
 		}),
 		{numRuns: 200},
 	);
-	// Truncated at every length: never taken for whole. The last byte is the newline.
+	// No truncated record is accepted. The last byte is only the newline.
 	for (let n = 0; n < whole.length - 1; n++)
 		t.is(parseSetRecord(whole.subarray(0, n)).kind, 'invalid', String(n));
 });

@@ -35,7 +35,7 @@ const state: NodeState = {
 	retired: {epoch: 1 as Epoch, at: NOW, directory: '/var/lib/hekafs/retired/1'},
 };
 
-test('a state survives its own format', t => {
+test('round-trips a state', t => {
 	t.deepEqual(parseNodeState(bytesOf(formatNodeState(state))), {kind: 'state', state});
 	const leaving: NodeState = {...state, rejoinsAfter: setIdOf(set), node: uuidOf(1)};
 	t.deepEqual(parseNodeState(bytesOf(formatNodeState(leaving))), {kind: 'state', state: leaving});
@@ -43,7 +43,7 @@ test('a state survives its own format', t => {
 	t.deepEqual(parseNodeState(bytesOf(formatNodeState(client))), {kind: 'state', state: client});
 });
 
-test('a config server lacks its brick when it was installed anew, not while it joins', t => {
+test('detects a missing brick on a reinstalled server, but not during a join', t => {
 	const anew: NodeState = {...state, brick: null, pending: null};
 	t.true(lacksBrick(anew, uuidOf(1)));
 	t.false(lacksBrick(anew, uuidOf(3)), 'a client');
@@ -52,7 +52,7 @@ test('a config server lacks its brick when it was installed anew, not while it j
 	t.false(lacksBrick(undefined, uuidOf(1)));
 });
 
-test('format 1: what it lacks has its default, its next set becomes a pending change', t => {
+test('upgrades format 1 with defaults, turning its next set into a pending change', t => {
 	const first = {
 		...state,
 		format: 1,
@@ -77,7 +77,7 @@ test('format 1: what it lacks has its default, its next set becomes a pending ch
 	return undefined;
 });
 
-test('absent, empty, foreign', t => {
+test('treats a missing file as absent, and empty or inconsistent ones as invalid', t => {
 	t.deepEqual(parseNodeState(null), {kind: 'absent'});
 	t.is(parseNodeState(bytesOf('')).kind, 'invalid');
 	t.is(parseNodeState(bytesOf({...state, filesystemId: filesystemOf(2)})).kind, 'invalid');
@@ -86,7 +86,7 @@ test('absent, empty, foreign', t => {
 	t.is(parseNodeState(bytesOf({...state, brick: {...state.brick, setId: 'x'}})).kind, 'invalid');
 });
 
-test('hostile bytes never throw', t => {
+test('never throws on hostile bytes', t => {
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 200}), bytes => {
 			t.is(parseNodeState(bytes).kind, 'invalid');

@@ -3,7 +3,7 @@ import {parseReachAnswer, reachRequestSchema} from '../../../src/membership/reac
 import {REACH} from '../../support/doctor-seen.ts';
 import {NODE_A} from '../../support/http-node.ts';
 
-test('an answer comes through as it was; what an admin may paste has a strict form', t => {
+test('parses a response, and rejects unsafe text that an admin might paste', t => {
 	t.deepEqual(parseReachAnswer(REACH), REACH);
 	t.is(
 		parseReachAnswer({...REACH, ports: [{port: 1, result: 'silent', problem: 'a\u001bb'}]})?.ports[0]
@@ -22,7 +22,7 @@ test('an answer comes through as it was; what an admin may paste has a strict fo
 	t.is(parseReachAnswer(null), undefined);
 });
 
-test('a question names one to four ports', t => {
+test('accepts a request with one to four ports', t => {
 	const isQuestion = (value: unknown): boolean => reachRequestSchema.safeParse(value).success;
 	t.true(isQuestion({ports: [8080, 24_100]}));
 	for (const ports of [[], [0], [1, 2, 3, 4, 5], ['8080']]) t.false(isQuestion({ports}));

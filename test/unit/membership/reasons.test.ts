@@ -44,48 +44,57 @@ const samples: {readonly [Code in ReasonCode]: Reason} = {
 };
 
 for (const code of REASON_CODES) {
-	test(`${code} has its code, a sentence and a remedy, on one line`, t => {
+	test(`${code} has a text and a remedy in sentences, on one line`, t => {
 		const sample = samples[code];
 		t.is(sample.code, code);
 		t.true(sample.text.length > 10 && sample.remedy.length > 10);
-		t.regex(sample.remedy, /`|wait/, 'a remedy names a command');
+		t.regex(sample.remedy, /`|^Wait/, 'a remedy names a command');
+		t.regex(sample.remedy, /^[A-Z].*\.$/);
 		t.regex(formatReason(sample), /^[a-z-]+\t[^\t\n\r]+\t[^\t\n\r]+$/);
 	});
 }
 
-test('a reason names what it is about', t => {
+test('names the subject of a reason', t => {
 	t.true(samples['marker-missing'].text.includes(`.hekafs/markers/${uuidOf(1)}`));
 	t.true(samples['marker-foreign'].text.includes(uuidOf(3)));
 	t.true(samples['marker-invalid'].text.includes('.hekafs/markers/a\\nb'));
 	t.regex(samples['no-quorum'].text, /1 of 2 .* down: h1 /);
 	t.regex(reasonFor.tooFewServers(set, uuids(1, 2)).remedy, /retire NODE/);
 	t.regex(reasonFor.epochDiffers('marker x', 3 as Epoch, set).text, /epoch 3, but epoch 2/);
-	// Whoever reads it later would take an age for that of the moment.
-	t.regex(samples['reading-mirror'].text, /copy of 1970-01-01T00:00:00.000Z$/);
-	t.regex(reasonFor.healsUnknown().text, /not known yet whether heals/);
+	// An age would be wrong by the time the reason is read.
+	t.regex(samples['reading-mirror'].text, /mirror, as of 1970-01-01T00:00:00.000Z$/);
+	t.regex(reasonFor.healsUnknown().text, /still checking for pending heals/);
 	t.regex(reasonFor.splitBrainFound('2 of data', true).text, /2 of data$/);
 });
 
-test('a split brain asks the admin to choose only where it waits for him', t => {
-	t.regex(reasonFor.splitBrainFound('2 of data', true).remedy, /^choose: `hfs_config heal --keep/);
-	t.regex(reasonFor.splitBrainFound('2 of data', false).remedy, /^wait/);
+test('states how many servers are up and how many a quorum needs', t => {
+	const text = (servers: readonly number[], ...up: number[]): string =>
+		reasonFor.tooFewServers(setOf(1, servers), uuids(...up)).text.split(';', 1)[0]!;
+	t.is(text([1]), 'no quorum: 0 of 1 config server is up (1 needed)');
+	t.is(text([1, 2], 2), 'no quorum: 1 of 2 config servers is up (2 needed, or 1 including h1)');
+	t.is(text([1, 2, 3], 1), 'no quorum: 1 of 3 config servers is up (2 needed)');
+	t.is(text([1, 2, 3, 4, 5], 1, 2), 'no quorum: 2 of 5 config servers are up (3 needed)');
+});
+test('asks the admin to resolve a split brain only if it is not resolved automatically', t => {
+	t.regex(reasonFor.splitBrainFound('2 of data', true).remedy, /^Choose a version: `hfs_config heal --keep/);
+	t.regex(reasonFor.splitBrainFound('2 of data', false).remedy, /^Wait/);
 });
 
-test('the marker that the remedy writes is a valid one', t => {
+test('gives a remedy that writes a valid marker', t => {
 	const json = /echo '(.+)' >/.exec(samples['marker-missing'].remedy)?.[1] ?? '';
 	t.is(parseMarker(uuidOf(1), bytesOf(json)).kind, 'marker');
 });
 
-test('no remedy asks for a change of the server set that is refused then', t => {
-	t.regex(samples['marker-missing'].remedy, /^put it back.*retire` afterwards/);
+test('never advises a change of the server set that would be refused', t => {
+	t.regex(samples['marker-missing'].remedy, /^Restore the marker.*retire` afterwards/);
 	t.regex(
 		samples['two-filesystems'].remedy,
-		/no config servers: stop hekafsd .*state\.json .*before all are stopped$/,
+		/including clients, stop hekafsd .*state\.json .*When all of them are stopped, start/,
 	);
 	t.notRegex(samples['two-filesystems'].remedy, /retire/);
 });
 
-test('variants', t => {
+test('has distinct texts for the causes that share a code', t => {
 	t.is(reasonFor.changing().text, 'the server set is being changed');
 	t.is(reasonFor.healsUnknown().code, 'heals-pending');
 	const known = {epoch: 3, at: Date.UTC(2026, 0, 2)};
@@ -97,23 +106,23 @@ test('variants', t => {
 	t.regex(reasonFor.brickFull('/srv/brick').text, /the disk of \/srv\/brick is full/);
 	const full = reasonFor.serverDown(serverOf(2), reasonFor.brickFull('/srv/brick'));
 	t.regex(full.text, /the disk of \/srv\/brick is full/);
-	t.regex(full.remedy, /^on h2: make room/);
+	t.regex(full.remedy, /^On h2: Free space/);
 	t.is(new Set(Object.values(samples).map(r => r.code)).size, REASON_CODES.length);
 });
 
-test('foreign tabs and newlines do not break the line', t => {
+test('replaces tabs and newlines that would break the line', t => {
 	t.is(formatReason({code: 'changing', text: 'a\tb\nc', remedy: 'd\re'}), 'changing\ta b c\td e');
 });
 
-test('a reason is never longer than a report admits, whatever it quotes', t => {
+test('truncates a reason to the length that a report allows', t => {
 	const long = 'x'.repeat(MAX_REASON_LENGTH);
 	const failed = reasonFor.mountFailed(long);
 	t.is(failed.text.length, MAX_REASON_LENGTH);
-	t.regex(failed.text, /^the configuration filesystem could not be mounted: x+…$/);
+	t.regex(failed.text, /^cannot mount the config filesystem: x+…$/);
 	t.is(reasonFor.serverDown(serverOf(2), {...failed, remedy: long}).remedy.length, MAX_REASON_LENGTH);
 });
 
-test('a node that has not joined is shown both commands, whatever the cause', t => {
+test('shows both join commands for every cause of not-joined', t => {
 	const revocation = {
 		kind: 'revoke',
 		key: '',

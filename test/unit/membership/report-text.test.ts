@@ -5,7 +5,7 @@ import {reportOf, setOf, uuidOf} from '../../support/sets.ts';
 const set = setOf(3, [1, 2]);
 const down = {code: 'server-down', text: 'h2\tis\ndown', remedy: 'start it'} as const;
 
-test('one fact a line, fields apart by tabs', t => {
+test('renders one item per line, with tab-separated fields', t => {
 	const texts = sentinelTexts(
 		reportOf(1, set, {
 			servers: [
@@ -25,38 +25,38 @@ test('one fact a line, fields apart by tabs', t => {
 	t.is(texts['heals'], 'pending 4\nsplit-brain 1\n');
 });
 
-test('reason is empty exactly while healthy', t => {
+test('leaves the reason file empty exactly while healthy', t => {
 	t.is(sentinelTexts(reportOf(1, set))['reason'], '');
 	const degraded = sentinelTexts(reportOf(1, set, {health: 'degraded', reasons: [down]}));
 	t.is(degraded['reason'], 'server-down\th2 is down\tstart it\n');
 	t.is(degraded['degraded'], degraded['reason']);
 });
 
-test('what is not known says so', t => {
+test('renders placeholders for an unknown epoch and heal count', t => {
 	const texts = sentinelTexts(reportOf(1, null, {heals: null}));
 	t.is(texts['epoch'], '0\n');
 	t.is(texts['heals'], 'unknown\n');
 	t.deepEqual(JSON.parse(texts['status']!), reportOf(1, null, {heals: null}));
 });
 
-test('what glusterd says of a member that does not answer may be old', t => {
+test("marks glusterd's connection state as possibly stale for an unresponsive member", t => {
 	const member = {uuid: uuidOf(2), addresses: ['h2']};
 	t.is(connectionWord({...member, connected: true}), 'connected');
 	t.is(connectionWord({...member, connected: true, answers: true}), 'connected');
-	t.is(connectionWord({...member, connected: true, answers: false}), 'connected, as it last knew');
+	t.is(connectionWord({...member, connected: true, answers: false}), 'connected (may be stale)');
 	t.is(connectionWord({...member, connected: false, answers: false}), 'disconnected');
 });
 
-test("a node's own brick may run and not be reached; of others only the connection is known", t => {
+test('reports a brick as running but unreachable only for the local node', t => {
 	const own = {uuid: uuidOf(1), address: 'h1', up: false};
 	const running = reportOf(1, set);
 	t.is(brickWord(running, {...own, up: true}), 'up');
-	t.is(brickWord(running, own), 'runs, not reached');
+	t.is(brickWord(running, own), 'running, unreachable');
 	t.is(brickWord(running, {...own, uuid: uuidOf(2)}), 'down');
 	t.is(brickWord(reportOf(1, set, {brick: null}), own), 'down');
 });
 
-test('heals that are pending while a server is down are said to wait for it', t => {
+test('qualifies the heal count while a server is down', t => {
 	const among = (up: boolean, pending: number): string =>
 		healsAmong({servers: [{uuid: uuidOf(1), address: 'h1', up}], heals: {pending, splitBrain: 0}});
 	t.is(among(true, 2), '');

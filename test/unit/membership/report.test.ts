@@ -13,23 +13,23 @@ const report = reportOf(1, setOf(2, [1, 2]), {
 	reasons: [{code: 'server-down', text: 'h2 is down', remedy: 'start it'}],
 });
 
-test('a report survives JSON', t => {
+test('round-trips a report through JSON', t => {
 	t.deepEqual(parseReport(bytesOf(report)), {kind: 'report', report});
 	const bare = reportOf(4, null, {heals: null});
 	t.deepEqual(parseReport(bytesOf(bare)), {kind: 'report', report: bare});
 });
 
-test('unknown keys are ignored, at every depth', t => {
+test('ignores unknown keys at every depth', t => {
 	const more = {...report, extra: 1, gate: {...report.gate, extra: [1]}, set: {...report.set, extra: null}};
 	t.deepEqual(parseReport(bytesOf(more)), {kind: 'report', report});
 });
 
-test('a reason of a newer version is left out', t => {
+test('drops a reason code of a newer version', t => {
 	const more = {...report, reasons: [...report.reasons, {code: 'new-code', text: 'a', remedy: 'b'}]};
 	t.deepEqual(parseReport(bytesOf(more)), {kind: 'report', report});
 });
 
-test('control characters of foreign text are replaced', t => {
+test('replaces control characters in untrusted text', t => {
 	const hostile = {...report, reasons: [{code: 'no-quorum', text: '\u001b[2Ja\nb', remedy: '\u0007'}]};
 	const read = parseReport(bytesOf(hostile));
 	t.is(read.kind, 'report');
@@ -40,17 +40,17 @@ test('control characters of foreign text are replaced', t => {
 const spoiled: ReadonlyArray<readonly [string, object]> = [
 	['the format of version 0.2', {format: 1}],
 	['no node', {node: undefined}],
-	['a node that is no UUID', {node: {uuid: 'h1', hostname: 'h1'}}],
+	['a node ID that is not a UUID', {node: {uuid: 'h1', hostname: 'h1'}}],
 	['a set of another filesystem', {filesystemId: filesystemOf(2)}],
 	['an address with a blank', {servers: [{uuid: uuidOf(1), address: 'a b', up: true}]}],
 	['up as a number', {servers: [{uuid: uuidOf(1), address: 'a', up: 1}]}],
 	['a member with a newline', {members: [{uuid: uuidOf(2), addresses: ['a\nb'], connected: true}]}],
-	['a version without end', {version: 'x'.repeat(65)}],
+	['an overlong version', {version: 'x'.repeat(65)}],
 	['too many reasons', {reasons: Array.from({length: 201}, () => report.reasons[0])}],
 	['negative heals', {heals: {pending: -1, splitBrain: 0}}],
-	['a verdict of its own', {verdict: 'fine'}],
+	['an unknown verdict', {verdict: 'fine'}],
 	['a relative mount point', {mountpoint: 'etc/hekafs'}],
-	['a time that is none', {time: 'yesterday'}],
+	['a malformed time', {time: 'yesterday'}],
 ];
 for (const [name, changes] of spoiled) {
 	test(`a report with ${name} is invalid`, t => {
@@ -58,7 +58,7 @@ for (const [name, changes] of spoiled) {
 	});
 }
 
-test('hostile and huge answers never throw', t => {
+test('never throws on hostile or oversized input', t => {
 	t.is(parseReport(new Uint8Array(MAX_REPORT_BYTES + 1)).kind, 'invalid');
 	t.is(parseReport(bytesOf('{"__proto__":{"format":1}}')).kind, 'invalid');
 	fc.assert(
@@ -69,7 +69,7 @@ test('hostile and huge answers never throw', t => {
 	);
 });
 
-test('any single value replaced by anything: a report or a problem, never an exception', t => {
+test('never throws when any one value is replaced by arbitrary JSON', t => {
 	const keys = Object.keys(report);
 	fc.assert(
 		fc.property(fc.constantFrom(...keys), fc.jsonValue(), (key, value) => {
@@ -80,16 +80,16 @@ test('any single value replaced by anything: a report or a problem, never an exc
 	);
 });
 
-test('the report for a member lists only that member', t => {
+test('lists only the requesting member in a peer report', t => {
 	const members = [2, 3, 4].map(n => ({uuid: uuidOf(n), addresses: [`h${n}`], connected: true}));
 	t.deepEqual(reportForMember({...report, members}, uuidOf(3)), {...report, members: [members[1]]});
 	t.deepEqual(reportForMember({...report, members}, uuidOf(9)).members, []);
 });
 
-test('the report for everybody tells of plugins only how they fare', t => {
+test('redacts plugin patterns and messages in the public report', t => {
 	t.is(reportForAll(report), report);
 	const counts = {patterns: ['tenants/acme'], accepted: 1, refused: 0, failed: 0};
-	// The cast: a hook has more figures, which are told as they are.
+	// The cast omits the hook's counters, which are passed through unchanged.
 	const plugins = {
 		validators: [{name: 'v', failing: false, ...counts}],
 		hooks: [

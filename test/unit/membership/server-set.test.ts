@@ -18,7 +18,7 @@ import {
 } from '../../../src/membership/server-set.ts';
 import {filesystemOf, FS, serverOf, setOf, uuidOf, uuids} from '../../support/sets.ts';
 
-test('servers keep the order in which they came: the first breaks ties', t => {
+test('keeps servers in join order, since the first breaks ties', t => {
 	fc.assert(
 		fc.property(fc.shuffledSubarray([1, 2, 3, 4, 5], {minLength: 1}), numbers => {
 			t.deepEqual(
@@ -30,12 +30,12 @@ test('servers keep the order in which they came: the first breaks ties', t => {
 	t.false(sameSet(setOf(1, [1, 2]), setOf(1, [2, 1])));
 });
 
-test('an empty set and a server that stands twice are programmer errors', t => {
+test('throws on an empty set or a duplicate server', t => {
 	t.throws(() => setOf(1, []), {instanceOf: TypeError});
 	t.throws(() => setOf(1, [1, 1]), {instanceOf: TypeError});
 });
 
-test('the set id depends on filesystem, epoch and UUIDs, not on addresses', t => {
+test('derives the set ID from filesystem, epoch, attempt and UUIDs, but not addresses', t => {
 	const set = setOf(1, [1, 2]);
 	t.regex(setIdOf(set), /^[0-9a-f]{16}$/);
 	const moved = makeServerSet(FS, set.epoch, [serverOf(1), {...serverOf(2), address: 'new', port: 9}]);
@@ -44,11 +44,11 @@ test('the set id depends on filesystem, epoch and UUIDs, not on addresses', t =>
 	t.false(sameSet(set, setOf(1, [1, 3])));
 	t.false(sameSet(set, setOf(1, [1, 2], FS, 1)));
 	t.false(sameSet(set, setOf(1, [1, 2], filesystemOf(2))));
-	// Fixed for ever: bricks and clients of different versions must derive the same name.
+	// This value must never change: bricks and clients of different versions must derive the same name.
 	t.is<string, string>(setIdOf(set), '53b2bbfd076b435c');
 });
 
-test('quorum is AFR’s: more than half, or half with the first', t => {
+test('has quorum with more than half of the servers, or half including the first', t => {
 	t.true(hasQuorum(setOf(1, [1]), uuids(1)));
 	t.false(hasQuorum(setOf(1, [1]), uuids()));
 	t.true(hasQuorum(setOf(1, [1, 2]), uuids(1)));
@@ -59,12 +59,12 @@ test('quorum is AFR’s: more than half, or half with the first', t => {
 	t.is(majorityOf(setOf(1, [1, 2, 3])), 2);
 });
 
-test('hasServer', t => {
+test('checks whether a node is a server of the set', t => {
 	t.true(hasServer(setOf(1, [1]), uuidOf(1)));
 	t.false(hasServer(setOf(1, [1]), uuidOf(2)));
 });
 
-test('identifiers', t => {
+test('parses identifiers and advances epochs', t => {
 	t.true(isUuid(uuidOf(1)));
 	t.is(parseNodeUuid(uuidOf(0xab).toUpperCase()), uuidOf(0xab));
 	t.is(parseNodeUuid('x'), undefined);

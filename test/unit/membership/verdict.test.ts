@@ -27,20 +27,20 @@ const look = (changes: Partial<MountView>): Verdict => judge({...good, ...change
 const codes = (verdict: Verdict): readonly string[] =>
 	verdict.kind === 'agreed' ? [] : verdict.reasons.map(r => r.code);
 
-test('agreed: record, markers and mount are one, all up', t => {
+test('agrees when record, markers and mount match and all servers are up', t => {
 	t.deepEqual(judge(good), {kind: 'agreed', generation: generationOf(7), set: mounted});
 });
 
-test('agreed: a server that is down is still in the set', t => {
+test('agrees although one server is down', t => {
 	t.is(look({up: uuids(2, 3)}).kind, 'agreed');
 });
 
-test('agreed: files that are being written do not count', t => {
+test('ignores temporary marker files', t => {
 	const being: MarkerRead = {kind: 'invalid', name: '.tmp', problem: 'it is empty'};
 	t.is(look({markers: [...good.markers, being]}).kind, 'agreed');
 });
 
-test('a missing marker is named', t => {
+test('names a missing marker', t => {
 	const verdict = look({markers: good.markers.slice(1)});
 	t.is(verdict.kind, 'disagreed');
 	t.deepEqual(codes(verdict), ['marker-missing']);
@@ -54,23 +54,23 @@ const wrongMarkers: ReadonlyArray<readonly [string, MarkerRead, readonly string[
 	['of a foreign node', markerRead(9), ['marker-foreign']],
 	['of another filesystem', markerRead(9, {filesystemId: filesystemOf(2)}), ['filesystem-differs']],
 	['under another name', {kind: 'marker', name: 'old', marker: markerOf(1)}, ['marker-invalid']],
-	['that can’t be read', {kind: 'invalid', name: 'x', problem: 'it is empty'}, ['marker-invalid']],
+	['that cannot be parsed', {kind: 'invalid', name: 'x', problem: 'it is empty'}, ['marker-invalid']],
 ];
 for (const [name, marker, expected] of wrongMarkers) {
-	test(`an additional marker ${name}`, t => {
+	test(`disagrees with an additional marker ${name}`, t => {
 		const verdict = look({markers: [...good.markers, marker]});
 		t.is(verdict.kind, 'disagreed');
 		t.deepEqual(codes(verdict), expected);
 	});
 }
 
-test('a marker of a server that joined later tells of a newer set', t => {
+test('infers a newer set from the marker of a server that joined later', t => {
 	t.deepEqual(codes(look({markers: [markerRead(1, {since: 4 as Epoch}), ...good.markers.slice(1)]})), [
 		'epoch-differs',
 	]);
 });
 
-test('a record of another set is what to mount instead', t => {
+test('returns a differing recorded set as the one to mount', t => {
 	for (const set of [setOf(4, [1, 2]), setOf(3, [1, 2, 4]), setOf(2, [1, 2, 3])]) {
 		const verdict = look({record: {kind: 'record', record: recordOf(set)}});
 		t.is(verdict.kind, 'disagreed');
@@ -79,12 +79,12 @@ test('a record of another set is what to mount instead', t => {
 	}
 });
 
-test('a record of another filesystem disagrees', t => {
+test('disagrees with the record of another filesystem', t => {
 	const set = setOf(3, [1, 2, 3], filesystemOf(2));
 	t.deepEqual(codes(look({record: {kind: 'record', record: recordOf(set)}})), ['filesystem-differs']);
 });
 
-test('a record that is gone or spoiled, with markers: disagreed, nothing recorded', t => {
+test('disagrees without a recorded set if the record is missing or invalid', t => {
 	for (const record of [{kind: 'absent'}, {kind: 'invalid', problem: 'it is empty'}] as const) {
 		const verdict = look({record});
 		t.deepEqual(codes(verdict), ['markers-unreadable']);
@@ -92,20 +92,20 @@ test('a record that is gone or spoiled, with markers: disagreed, nothing recorde
 	}
 });
 
-test('nothing valid to read is unknown', t => {
+test('is unknown if nothing valid can be read', t => {
 	t.is(look({record: {kind: 'absent'}, markers: []}).kind, 'unknown');
 	const spoiled: MarkerRead = {kind: 'invalid', name: uuidOf(1), problem: 'it is empty'};
 	t.is(look({record: {kind: 'invalid', problem: 'x'}, markers: [spoiled]}).kind, 'unknown');
 });
 
-test('no quorum is unknown, whatever was read', t => {
+test('is unknown without quorum, whatever was read', t => {
 	t.deepEqual(codes(look({up: uuids(3)})), ['no-quorum']);
 	const verdict = look({up: uuids(), record: {kind: 'record', record: recordOf(setOf(2, [3]))}});
 	t.is(verdict.kind, 'unknown');
 	t.is(codes(verdict)[0], 'no-quorum');
 });
 
-test('property: agreed exactly when all conditions hold, for any small world', t => {
+test('agrees exactly when all conditions hold, for random small sets', t => {
 	const numbers = fc.shuffledSubarray([1, 2, 3, 4], {minLength: 1});
 	const some = fc.subarray([1, 2, 3, 4]);
 	fc.assert(

@@ -45,7 +45,7 @@ const ask = (
 	);
 const [prepared] = ask(fresh, A, {kind: 'prepare'});
 
-test('prepare is written down once, and is the promise of ballot 0', t => {
+test('records prepare once, as the promise for ballot 0', t => {
 	t.deepEqual(prepared.pending, {change: A, promised: 0, accepted: null});
 	const [again, answer] = ask(prepared, A, {kind: 'prepare'});
 	t.is(again, prepared);
@@ -56,7 +56,7 @@ test('prepare is written down once, and is the promise of ballot 0', t => {
 	});
 });
 
-test('a promise is kept: lower ballots are refused, its own is accepted', t => {
+test('rejects ballots below a promise and accepts the promised one', t => {
 	const [promised, yes] = ask(prepared, A, {kind: 'promise', ballot: 40});
 	t.deepEqual(yes, {kind: 'yes', accepted: null});
 	t.deepEqual(ask(promised, A, {kind: 'promise', ballot: 33})[1], {kind: 'later', promised: 40});
@@ -69,7 +69,7 @@ test('a promise is kept: lower ballots are refused, its own is accepted', t => {
 	});
 });
 
-test('an abandoned attempt is closed for ever, and all before it', t => {
+test('permanently closes an abandoned attempt and all earlier ones', t => {
 	const [after, answer] = ask(prepared, A, {kind: 'abandon'});
 	t.deepEqual(after, {set: S, closed: 10, pending: null});
 	t.deepEqual(answer, {kind: 'closed', closed: 10});
@@ -79,27 +79,27 @@ test('an abandoned attempt is closed for ever, and all before it', t => {
 	t.is(ask(inB, A, {kind: 'abandon'})[0].pending?.change, B);
 });
 
-test('on the operator’s word only that attempt is abandoned: who was given up may have decided an earlier one', t => {
+test('abandons only the forced attempt, since the lost server may have decided an earlier one', t => {
 	const forced = {...B, forced: true};
 	t.is(ask(prepared, forced, {kind: 'abandon'})[0].pending?.change, A);
 	const [inForced] = ask(fresh, forced, {kind: 'prepare'});
 	t.deepEqual(ask(inForced, forced, {kind: 'abandon'})[0], {set: S, closed: 0, pending: null});
 });
 
-test('one attempt at a time: an earlier one is never taken part in again, a later one has to wait', t => {
+test('takes part in one attempt at a time: never in an earlier one, and in a later one only afterwards', t => {
 	t.deepEqual(ask(prepared, B, {kind: 'prepare'}), [prepared, {kind: 'busy'}]);
 	const [inB] = ask(fresh, B, {kind: 'prepare'});
 	t.deepEqual(ask(inB, A, {kind: 'promise', ballot: 64}), [inB, {kind: 'never', attempt: 20}]);
 });
 
-test('another set than the voter’s', t => {
+test('responds with behind or moved for a change from another set', t => {
 	const next = changeTo([1, 2, 3], 5, false, A.to);
 	t.deepEqual(ask(fresh, next, {kind: 'prepare'})[1], {kind: 'behind'});
 	t.deepEqual(ask({set: A.to, closed: 0, pending: null}, B, {kind: 'prepare'})[1], {
 		kind: 'moved',
 		set: A.to,
 	});
-	// Who waits for an outcome learns it from who changes the set that came of it.
+	// A voter with a pending change learns its outcome from a request that starts from the resulting set.
 	const [caught, answer] = ask(prepared, next, {kind: 'prepare'});
 	t.is(answer?.kind, 'yes');
 	t.deepEqual([caught.set, caught.pending?.change], [A.to, next]);
@@ -109,7 +109,7 @@ const answers = (...list: ReadonlyArray<readonly [number, Answer]>): Answers =>
 	new Map(list.map(([n, answer]) => [uuidOf(n), answer]));
 const yes = (accepted: {ballot: number; word: Word} | null = null): Answer => ({kind: 'yes', accepted});
 
-test('after promises: the word of the highest ballot, else abort; a quorum is needed', t => {
+test('proposes the decision of the highest ballot, or abort, once a quorum has promised', t => {
 	t.deepEqual(afterPromises(A, answers([1, yes()], [2, yes()])), {kind: 'propose', word: 'abort'});
 	t.deepEqual(afterPromises(A, answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
 		kind: 'propose',
@@ -131,7 +131,7 @@ test('after promises: the word of the highest ballot, else abort; a quorum is ne
 	t.deepEqual(afterPromises(A, answers([1, {kind: 'closed', closed: 10}])), {kind: 'decided', word: 'abort'});
 });
 
-test('after accepts: decided by a quorum', t => {
+test('decides once a quorum has accepted', t => {
 	t.deepEqual(afterAccepts(A, 'go', answers([1, yes()], [2, yes()])), {kind: 'decided', word: 'go'});
 	t.deepEqual(afterAccepts(A, 'go', answers([1, yes()], [2, {kind: 'never', attempt: 20}])), {
 		kind: 'open',
@@ -147,14 +147,14 @@ test('after accepts: decided by a quorum', t => {
 	});
 });
 
-test('who may decide: AFR’s rule on the old set, or those who remain on the operator’s word', t => {
+test('needs an AFR quorum of the old set or, if forced, all remaining servers', t => {
 	const two = setOf(2, [1, 2]);
 	t.true(mayDecide(changeTo([1, 2, 3], 1, false, two), uuids(1)));
 	t.false(mayDecide(changeTo([1, 2, 3], 1, false, two), uuids(2)));
 	t.true(mayDecide(changeTo([2], 1, true, two), uuids(2)));
 });
 
-test('ballots and attempts of two nodes are never equal, and grow', t => {
+test('generates increasing ballots and attempts that differ between nodes', t => {
 	const numbers = [1, 2, 3, 4];
 	const ballots = numbers.map(n => ballotAbove(70, A, uuidOf(n)));
 	t.is(new Set(ballots).size, 4);
@@ -170,8 +170,8 @@ interface Round {
 	readonly answers: Map<NodeUuid, Answer>;
 }
 
-/** Rounds of several coordinators whose messages come in any order, twice, or never: they never decide differently. */
-test('one word at most is decided for an attempt, however messages are mixed', t => {
+/** Runs several coordinators whose messages are reordered, duplicated or lost. */
+test('reaches at most one decision per attempt, in any order of messages', t => {
 	const servers = [1, 2, 3, 4];
 	const from = setOf(3, servers);
 	const change = changeTo([1, 2, 3, 4, 5], 10, false, from);
@@ -183,7 +183,7 @@ test('one word at most is decided for an attempt, however messages are mixed', t
 				servers.map(n => [uuidOf(n), {set: from, closed: 0, pending: null}]),
 			);
 			const words = new Set<Word>();
-			// Coordinator 0 acts: it begins with ballot 0 and `go`; the others settle.
+			// Coordinator 0 starts the change with ballot 0 and `go`; the others try to recover it.
 			const rounds: Round[] = servers.map((n, i) => ({
 				ballot: i === 0 ? 0 : ballotAbove(0, change, uuidOf(n)),
 				word: i === 0 ? 'go' : undefined,

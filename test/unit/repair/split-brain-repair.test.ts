@@ -82,7 +82,7 @@ test('P7: the loser is kept before anything happens to it', async t => {
 	t.deepEqual(done, ['keep a.conf of 2', 'prefer a.conf']);
 	t.is(
 		problems.get('split-brain')?.text,
-		'servers have versions of files that contradict each other (split brain): 1 of data',
+		'the servers have conflicting versions of files (split brain): 1 of data',
 	);
 	t.regex(log[0]!, /\/a\.conf has several contents; that of h1 stays[^]*that of h2 goes to the quarantine/);
 });
