@@ -217,7 +217,7 @@ const build = (
 		servers: (): readonly Server[] => node.state?.set.servers ?? [],
 		quiet: () => loop.isCalm,
 		paceOf: everyMs => node.paceOf(everyMs, 'the cluster'),
-		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'somebody') : undefined),
+		changing: () => (node.changing && node.acting === undefined ? (node.heardFrom ?? 'unknown') : undefined),
 	});
 	const gluster = glusterOf(config, self, keys, discovery, () => node.state?.brick?.port);
 	const client = new PeerClient({

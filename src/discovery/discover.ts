@@ -1,4 +1,4 @@
-/** Discovery: finds the other nodes of the cluster and asks them for their status. One observation, without decisions. */
+/** Runs one round of discovery: lists the other nodes of the cluster and polls them for their status reports. */
 import createDebug from 'debug';
 import {type Credentials} from '../keys/key-store.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -9,16 +9,18 @@ import {parsePeerStatus, PEER_STATUS_ARGUMENTS, type ProgramOutput} from './peer
 
 const debug = createDebug('hekafs:discovery');
 
-/** glusterd answers in 0.1 s; after this it counts as hung. */
+/** glusterd normally responds in 0.1 s. After this long it is considered hung. */
 const PEER_STATUS_TIMEOUT_MS = 5000;
 
-/** Answers wait for each other in the thread that reads them. On a busy node a late one would count as silence, and refuse a change. */
+/**
+ * Timeout per polled node. One thread reads all responses, and on a busy node a false timeout would block a change.
+ */
 const ASK_EACH_MS = 200;
 
 export interface DiscoverOptions {
 	readonly self: NodeUuid;
 	readonly credentials: Credentials;
-	/** Runs a program; rejects when it is missing or late (`subprocess/command.ts`). */
+	/** Runs a subprocess; rejects if it is missing or times out (`subprocess/command.ts`). */
 	readonly run: (
 		program: string,
 		args: readonly string[],
@@ -26,30 +28,30 @@ export interface DiscoverOptions {
 	) => Promise<ProgramOutput>;
 	/** Port of the other nodes' hekafsd. */
 	readonly port: number;
-	/** Nodes to ask even when glusterd doesn't list them: the servers that this node knows. */
+	/** Nodes to poll even if glusterd does not list them: the known config servers. */
 	readonly alsoAsk?: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>> | undefined;
-	/** Chooses whom to ask; all of them unless given. */
+	/** Selects the nodes to poll. Default: all. */
 	readonly whom?: ((others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>) | undefined;
-	/** `askPeer` unless a test gives another. */
+	/** Replaces `pollPeer` in tests. */
 	readonly ask?: ((peer: PeerToAsk, options: AskOptions) => Promise<PeerAnswer>) | undefined;
 }
 
 export interface Discovery {
-	/** The other nodes; null while they are unknown, and then `problem` says why. */
+	/** The other nodes; null if they are unknown, in which case `problem` says why. */
 	readonly members: readonly Member[] | null;
 	readonly problem: string | undefined;
 	/** Peers whose UUID glusterd doesn't know yet. */
 	readonly unidentified: readonly string[];
-	/** The other nodes that could be asked: members, and the servers that this node knows. */
+	/** All candidates for polling: the members and the known config servers. */
 	readonly others: readonly NodeUuid[];
-	/** One answer for each node that was asked. */
+	/** One result for each polled node. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
 }
 
-/** The parsed outputs: one output is used several times. */
+/** Cache of parse results, because the discovery loop reuses one output for many rounds. */
 const parsed = new WeakMap<ProgramOutput, ReturnType<typeof parsePeerStatus>>();
 
-/** Runs `gluster peer status`. Never rejects. */
+/** Lists the other nodes with `gluster peer status`. Never rejects; a failure is returned in `problem`. */
 export const findMembers = async (
 	{run, self}: Pick<DiscoverOptions, 'run' | 'self'>,
 	signal: AbortSignal,
@@ -67,7 +69,7 @@ export const findMembers = async (
 	}
 };
 
-/** The nodes to ask: glusterd's names first, then what we know ourselves. */
+/** Merges the addresses of each node, with glusterd's names first. */
 const targets = (
 	members: readonly Member[],
 	{alsoAsk = [], self, port}: DiscoverOptions,
@@ -79,7 +81,7 @@ const targets = (
 	return [...addresses].map(([uuid, list]) => ({uuid, addresses: list, port}));
 };
 
-/** Finds the other nodes and asks them in parallel, each with its own deadline. Never rejects. */
+/** Finds the other nodes and polls them in parallel, each with its own deadline. Never rejects. */
 export const discover = async (
 	options: DiscoverOptions,
 	{signal}: {readonly signal: AbortSignal},
@@ -90,7 +92,7 @@ export const discover = async (
 	const others = known.map(({uuid}) => uuid);
 	const chosen = whom?.(others);
 	const asked = known.filter(({uuid}) => chosen?.has(uuid) !== false);
-	// Not in the rounds of the loop: a node that is off would hold up each start, and the news of a change, for that long.
+	// Periodic rounds use the short timeout: otherwise a node that is off would delay every start and every change.
 	const timeoutMs = Math.max(ASK_TIMEOUT_MS, whom === undefined ? asked.length * ASK_EACH_MS : 0);
 	const answers = await Promise.all(
 		asked.map(async peer => {

@@ -1,4 +1,6 @@
-/** Repeats discovery, and keeps the last answer of each node. It informs the control loop and decides nothing. */
+/**
+ * Runs discovery periodically and caches each node's latest response, from which the controller gets its cluster view.
+ */
 import {randomInt} from 'node:crypto';
 import {statSync} from 'node:fs';
 import {stat} from 'node:fs/promises';
@@ -31,29 +33,33 @@ export interface DiscoveryLoopOptions {
 	readonly peerPort: number;
 	/** The filesystem that this node belongs to. */
 	readonly filesystemId: () => FilesystemId | undefined;
-	/** The servers that this node knows; they are asked even when glusterd does not list them. */
+	/** The known config servers, which are polled even if glusterd does not list them. */
 	readonly servers: () => readonly Server[];
-	/** Whether this node knows of no problem, and of no change of the server set. */
+	/** Whether this node is in a steady state: no known problem and no change of the server set. */
 	readonly quiet: () => boolean;
-	/** How often to ask while it is quiet, given how often a node in use does. */
+	/** Scales the steady-state polling interval of an active node for this node, which may be idle. */
 	readonly paceOf: (everyMs: number) => number;
-	/** The node that changes the server set now; undefined while none does. */
-	readonly changing: () => NodeUuid | 'somebody' | undefined;
+	/**
+	 * The coordinator of the current change of the server set; `unknown` if not identified; undefined without a change.
+	 */
+	readonly changing: () => NodeUuid | 'unknown' | undefined;
 }
 
-/** How often nodes are asked while something is wrong or changes; a node that has missed a change follows within this time. */
+/** Polling interval during a problem or a change. A node that missed a change follows within this time. */
 const ASK_MS = 2000;
-/** The same at rest. A node that misses a change of the server set is cut off from the bricks, and then asks at once. */
+/** Steady-state polling interval. A node that misses a change is fenced by the bricks and then polls at once. */
 const ASK_QUIET_MS = 5000;
-/** How often `gluster peer status` runs, which costs a process; members rarely change. */
+/** Interval of `gluster peer status`, which costs a process. Members rarely change. */
 const MEMBERS_MS = 10_000;
-/** The same while glusterd's files say that nothing has changed. They don't say whether a peer is connected. */
+/**
+ * The longer interval while glusterd's peer files are unchanged. Those files do not show whether a peer is connected.
+ */
 const MEMBERS_QUIET_MS = 300_000;
 
-/** More than a cluster has nodes. */
+/** Range of the random first round number; larger than any cluster. */
 const ROUNDS_APART = 1 << 16;
 
-/** When glusterd last replaced one of its files on peers, of which it has one for each; undefined when that can't be told. */
+/** When glusterd last replaced one of its per-peer files; undefined if that cannot be determined. */
 const peersChangedMs = async (glusterdDirectory: string): Promise<number | undefined> =>
 	stat(path.join(glusterdDirectory, 'peers')).then(
 		({mtimeMs}) => mtimeMs,
@@ -62,25 +68,26 @@ const peersChangedMs = async (glusterdDirectory: string): Promise<number | undef
 
 type Output = Awaited<ReturnType<typeof run>>;
 
+/** Polls the other nodes in the background and maintains the cluster view. */
 export class DiscoveryLoop {
 	readonly #o: DiscoveryLoopOptions;
-	/** The last answer of each other node. */
+	/** The latest poll result for each other node. */
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
 	#round = randomInt(ROUNDS_APART);
 	#sinceAll = 0;
-	/** Whether a node has reported something that contradicts what this one knows. */
+	/** Whether a peer reports a different filesystem than this node's. */
 	#doubt = false;
 	readonly #abort = new AbortController();
 	#latest: Discovery | undefined;
 	#members: readonly Member[] = [];
-	/** Made once for each round: the loop asks for it several times at each turn. */
+	/** Cached per round, because the controller reads it several times per tick. */
 	#knowledge: Knowledge | undefined;
-	/** As at the start of the last round: a node that has just joined must hear from its peers before it acts. */
+	/** Sampled at the start of the last round: a node that has just joined must poll its peers before it acts. */
 	#notJoined: Reason | undefined;
 	#learnt: (peers: readonly Member[] | null) => void = () => undefined;
 	/** Cancels the next round. */
 	#callOff: () => void = () => undefined;
-	/** Begins a round now; undefined while one is under way, or soon to come. */
+	/** Starts a round at once; undefined while a round is running or due soon. */
 	#begin: (() => void) | undefined;
 	#peerStatus:
 		| {readonly atMs: number; readonly changedMs: number | undefined; readonly output: Promise<Output>}
@@ -90,7 +97,10 @@ export class DiscoveryLoop {
 		this.#o = options;
 	}
 
-	/** @param learnt called after each round, with glusterd's peers; null while it does not answer */
+	/**
+	 * Starts polling. Does nothing with a local backend.
+	 * @param onRound Called after each round with glusterd's peers, or with null if glusterd did not respond.
+	 */
 	start(learnt: (peers: readonly Member[] | null) => void): void {
 		if (!this.#o.glusterd) return;
 		this.#learnt = learnt;
@@ -106,26 +116,27 @@ export class DiscoveryLoop {
 		void round();
 	}
 
-	/** Starts the next round now if something may have gone wrong, or if glusterd's peers have changed. */
+	/** Starts the next round early if the steady state has ended or glusterd's peers have changed. */
 	hasten(): void {
 		if (this.#begin === undefined || (this.#quiet && !this.#arePeersNew)) return;
 		this.#callOff();
 		this.#begin();
 	}
 
+	/** Stops polling and aborts the requests in flight. */
 	stop(): void {
 		this.#callOff();
 		this.#begin = undefined;
 		this.#abort.abort();
 	}
 
-	/** Asks all nodes now, and glusterd. */
+	/** Queries glusterd and polls all nodes now, bypassing the caches. Never rejects. */
 	async askNow(): Promise<Discovery> {
 		this.#peerStatus = undefined;
 		return this.#ask();
 	}
 
-	/** As `askNow`, and passes the result on to the control loop. */
+	/** Runs `pollAll` and notifies the controller. */
 	async refresh(): Promise<void> {
 		this.#learnt((await this.askNow()).members);
 	}
@@ -141,20 +152,23 @@ export class DiscoveryLoop {
 		throw new HekafsError('HEKAFS_PROGRAM_FAILED', text, {remedy});
 	}
 
-	/** The members that glusterd listed last; while it is down, their names and addresses still hold. */
+	/** The members that glusterd listed last. The list is retained while glusterd is down. */
 	members(): readonly Member[] {
 		return this.#members;
 	}
 
-	/** The reports of the nodes that answered when they were last asked. */
+	/** The reports of the nodes that responded to their latest poll. */
 	reports(): readonly StatusReport[] {
 		return [...this.#answers].flatMap(([node, answer]) =>
-			// The key may have been revoked since the answer.
+			// The key may have been revoked since the poll.
 			answer.kind === 'report' && this.#hasJoined(node) ? [answer.report] : [],
 		);
 	}
 
-	/** The addresses of a node, best first: where it last answered, then those that glusterd has, then the one in the server set. */
+	/**
+	 * Lists a node's addresses, best first: where it last responded, then glusterd's names, then the one in the server
+	 * set.
+	 */
 	addressesOf(node: NodeUuid): readonly string[] {
 		const answer = this.#answers.get(node);
 		const answered = answer?.kind === 'report' ? [answer.address] : [];
@@ -163,6 +177,7 @@ export class DiscoveryLoop {
 		return [...new Set([...answered, ...named, ...recorded])];
 	}
 
+	/** Returns the cluster view as of the last round. */
 	knowledge(): Knowledge {
 		return (this.#knowledge ??= this.#conclude());
 	}
@@ -194,12 +209,13 @@ export class DiscoveryLoop {
 	}
 
 	#hints({members, problem}: Discovery): readonly Reason[] {
-		const unknown = members === null ? [reasonFor.membersUnknown(problem ?? 'glusterd does not answer')] : [];
+		const unknown =
+			members === null ? [reasonFor.membersUnknown(problem ?? 'glusterd is not responding')] : [];
 		const isServer = (node: NodeUuid): boolean => this.#o.servers().some(({uuid}) => uuid === node);
 		const unreachable = [...this.#answers].flatMap(([node, answer]) => {
 			if (answer.kind === 'report') return [];
-			if (answer.kind !== 'untrusted') return [reasonFor.peerUnreachable(node, answer.problem)];
-			// A peer that has simply not joined explains nothing, unless it is one of the servers.
+			if (answer.kind !== 'untrusted') return [reasonFor.peerUnreachable(this.#nameOf(node), answer.problem)];
+			// A peer that has not joined is irrelevant unless it is a config server.
 			const matters = isServer(node) || answer.has === undefined;
 			return matters ? [reasonFor.peerUntrusted(this.#nameOf(node), answer.problem)] : [];
 		});
@@ -246,7 +262,7 @@ export class DiscoveryLoop {
 		return own !== undefined && filesystemId !== null && filesystemId !== own;
 	}
 
-	/** @param whom chooses the nodes to ask; all others unless given */
+	/** @param selectTargets Selects the nodes to poll. Default: all other nodes. */
 	async #ask(whom?: (others: readonly NodeUuid[]) => ReadonlySet<NodeUuid>): Promise<Discovery> {
 		const {self, peerPort, servers, credentials} = this.#o;
 		const notJoined = this.#o.notJoined();
@@ -265,7 +281,7 @@ export class DiscoveryLoop {
 		const discovery: Discovery = {
 			...found,
 			members: found.members?.map(member => ({...member, joined: this.#hasJoined(member.uuid)})) ?? null,
-			// Another answer of this round may have brought the revocation of a key.
+			// Another response in this round may have delivered a key revocation.
 			answers: new Map(
 				[...found.answers].map(([node, answer]) => [
 					node,
@@ -294,7 +310,7 @@ export class DiscoveryLoop {
 		return discovery;
 	}
 
-	/** Keeps the output for a while; after a failure the next round tries again. */
+	/** Runs `gluster peer status` or returns its cached output. Failures are not cached. */
 	async #membersOutput(options: Parameters<typeof run>[2]): Promise<Output> {
 		const now = performance.now();
 		const changedMs = await peersChangedMs(this.#o.glusterdDirectory);

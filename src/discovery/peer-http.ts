@@ -10,16 +10,16 @@ import {MAX_REPORT_BYTES, parseReport, type StatusReport} from '../membership/re
 
 export const PEER_STATUS_PATH = '/v1/peer/status';
 
-/** The message of a failed request or program in a few words: `fetch failed` says nothing, its cause does. */
+/** Returns the most specific message of an error. `fetch failed` says nothing, but its cause does. */
 export const errorMessage = (error: unknown): string => {
 	if (!(error instanceof Error)) return String(error);
 	const {cause} = error;
-	// Of several addresses behind one name, the last one's error stands for all.
+	// A name with several addresses yields one error per address; report the last.
 	const inner = cause instanceof AggregateError ? (cause.errors as readonly unknown[]).at(-1) : cause;
 	return inner instanceof Error ? inner.message : error.message;
 };
 
-/** For all addresses of a member together. */
+/** Default timeout for one member, shared by all of its addresses. */
 export const ASK_TIMEOUT_MS = 2000;
 
 export interface AskOptions {
@@ -31,20 +31,23 @@ export interface AskOptions {
 
 export interface PeerToAsk {
 	readonly uuid: NodeUuid;
-	/** They are tried one after the other; each gets its share of the remaining time. */
+	/** Tried in order, each with an equal share of the remaining time. */
 	readonly addresses: readonly string[];
 	/** Port of its hekafsd. */
 	readonly port: number;
 }
 
-/** @returns Undefined if the peer rejects this node's key. @throws Error for any other answer that is not a report. */
+/**
+ * @returns Undefined if the peer rejects this node's key.
+ * @throws Error for any other response that is not a report.
+ */
 const requestReport = async (
 	connection: TlsConnection,
 	maxBytes: number,
 ): Promise<StatusReport | undefined> => {
 	const {status, body} = await connection.post(PEER_STATUS_PATH, {}, maxBytes);
 	if (status === 401) return undefined;
-	if (status !== 200) throw new Error(`it answered with HTTP status ${status}`);
+	if (status !== 200) throw new Error(`unexpected HTTP status ${status}`);
 	const read = parseReport(body);
 	if (read.kind === 'invalid') throw new Error(`not a status report: ${read.problem}`);
 	return read.report;
@@ -82,13 +85,14 @@ export const askAddress = async (
 		using connection = await connect();
 		const owner = credentials.keyring.ownerOf(connection.fingerprint);
 		if (owner === undefined) return undefined;
-		if (owner !== uuid) return invalid(`it is node ${owner}, not ${uuid}`, owner);
+		if (owner !== uuid) return invalid(`expected node ${uuid}, but the key belongs to node ${owner}`, owner);
 		const report = await requestReport(connection, maxBytes).catch((error: unknown) => {
 			answered = !isLate;
 			throw error;
 		});
 		if (report === undefined) return undefined;
-		if (report.node.uuid !== uuid) return invalid(`it reports as node ${report.node.uuid}, not ${uuid}`);
+		if (report.node.uuid !== uuid)
+			return invalid(`expected node ${uuid}, but the report is from node ${report.node.uuid}`);
 		return {kind: 'report', report, address, elapsedMs: Math.round(performance.now() - started)};
 	};
 	try {
@@ -98,7 +102,11 @@ export const askAddress = async (
 			const {records, has} = await sync('chain');
 			answer = records.length > 0 ? await attempt() : undefined;
 			if (answer === undefined)
-				return {kind: 'untrusted', problem: `${where}: it is not in the same cluster as this node`, has};
+				return {
+					kind: 'untrusted',
+					problem: `${where}: the node is not in the same cluster as this node`,
+					has,
+				};
 		}
 		if (answer.kind === 'report' && answer.report.keyring !== credentials.keyring.digest)
 			await sync('all').catch(() => undefined);
@@ -107,9 +115,9 @@ export const askAddress = async (
 		if (isNotTls(error))
 			return {
 				kind: 'untrusted',
-				problem: `${where}: it does not use TLS, so it runs HekaFS 0.2 or another program`,
+				problem: `${where}: the peer does not use TLS, so it runs HekaFS 0.2 or another program`,
 			};
-		const problem = isLate ? `no whole answer within ${timeoutMs} ms` : errorMessage(error);
+		const problem = isLate ? `no complete response within ${timeoutMs} ms` : errorMessage(error);
 		return answered ? invalid(problem) : {kind: 'silent', problem: `${where}: ${problem}`};
 	} finally {
 		clearTimeout(timer);
@@ -118,13 +126,13 @@ export const askAddress = async (
 };
 
 /**
- * Asks a member at its addresses in order, until one gives its report. Never rejects.
- * @returns the report; else the first answer that was no report; else `silent`
+ * Polls a member at each of its addresses until one returns a report. Never rejects.
+ * @returns The report; otherwise the first other response; otherwise `silent`.
  */
 export const askPeer = async (peer: PeerToAsk, options: AskOptions): Promise<PeerAnswer> => {
 	const {uuid, addresses, port} = peer;
 	const deadline = performance.now() + (options.timeoutMs ?? ASK_TIMEOUT_MS);
-	let best: PeerAnswer = {kind: 'silent', problem: 'it has no address'};
+	let best: PeerAnswer = {kind: 'silent', problem: 'no address is known'};
 	for (const [i, address] of addresses.entries()) {
 		const leftMs = deadline - performance.now();
 		if (leftMs < 1 || options.signal.aborted) break;

@@ -5,7 +5,7 @@ import {cleanText} from '../membership/decode.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 
-/** The command whose output this parses. */
+/** Arguments of the `gluster` command whose output is parsed here. */
 export const PEER_STATUS_ARGUMENTS = ['--mode=script', '--xml', 'peer', 'status'] as const;
 
 /** A thousand peers print 400 KB. */
@@ -26,7 +26,7 @@ export type PeerStatus =
 	| {
 			readonly kind: 'members';
 			readonly members: readonly Member[];
-			/** Peers that glusterd lists without a UUID, since their probe has not ended: they can't be asked. */
+			/** Peers listed without a UUID because `gluster peer probe` has not finished. They cannot be polled. */
 			readonly unidentified: readonly string[];
 	  }
 	| {readonly kind: 'problem'; readonly problem: string};
@@ -79,7 +79,7 @@ const readPeers = (peers: readonly unknown[]): PeerStatus => {
 		const uuid = parseNodeUuid(asText(peer['uuid']));
 		const addresses = addressesOf(peer);
 		if (uuid === undefined) return problem('a peer has no valid UUID');
-		// A peer whose name is invalid can't be asked, but still counts as a member: it may belong to a filesystem.
+		// A peer with an invalid name cannot be polled, but still counts as a member: it may belong to a filesystem.
 		if (uuid === NO_UUID) unidentified.push(addresses[0] ?? 'a peer without a valid name');
 		else members.set(uuid, {uuid, addresses, connected: asText(peer['connected']) === '1'});
 	}
@@ -87,20 +87,21 @@ const readPeers = (peers: readonly unknown[]): PeerStatus => {
 };
 
 /**
- * When glusterd is down, the command prints plain text and exits with 1, even with `--xml` (docs/GLUSTER.md). On a lone node it prints an
- * empty `<peerStatus/>`. The node itself is never listed.
+ * Extracts the members from the command's output, which never includes the local node. A single node prints an empty
+ * `<peerStatus/>`. If glusterd is down, the command prints plain text and exits with 1, even with `--xml`
+ * (docs/GLUSTER.md).
  */
 export const parsePeerStatus = ({exitCode, stdout, stderr}: ProgramOutput): PeerStatus => {
-	if (stdout.length > MAX_OUTPUT_CHARS) return problem(`it printed more than ${MAX_OUTPUT_CHARS} characters`);
-	if (exitCode !== 0) return problem(stdout.trim() || stderr.trim() || `it ended with ${exitCode}`);
-	if (stdout.includes('<!')) return problem('it printed XML declarations that it should not');
+	if (stdout.length > MAX_OUTPUT_CHARS) return problem(`output exceeds ${MAX_OUTPUT_CHARS} characters`);
+	if (exitCode !== 0) return problem(stdout.trim() || stderr.trim() || `exited with status ${exitCode}`);
+	if (stdout.includes('<!')) return problem('output contains unexpected XML declarations');
 	const output = parseXml(stdout);
-	if (output === undefined) return problem('it printed something that is not its XML');
+	if (output === undefined) return problem('output is not the expected XML');
 	if (asText(output['opRet']) !== '0')
-		return problem(asText(output['opErrstr']) || `its opRet is "${asText(output['opRet'])}"`);
-	if (!('peerStatus' in output)) return problem('it printed no peerStatus');
+		return problem(asText(output['opErrstr']) || `failed with opRet "${asText(output['opRet'])}"`);
+	if (!('peerStatus' in output)) return problem('output has no peerStatus element');
 	const peers = asList(asObject(output['peerStatus'])?.['peer']);
-	if (!isWhole(stdout, peers.length)) return problem('its XML is not whole');
-	if (peers.length > MAX_PEERS) return problem(`it lists more than ${MAX_PEERS} peers`);
+	if (!isWhole(stdout, peers.length)) return problem('XML output is truncated');
+	if (peers.length > MAX_PEERS) return problem(`output lists more than ${MAX_PEERS} peers`);
 	return readPeers(peers);
 };

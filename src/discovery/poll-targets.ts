@@ -1,48 +1,54 @@
 /**
- * Chooses the nodes to ask for a status report in one round, so that the cost of a node does not grow with the cluster. Config servers are
- * the first to know a newer set, and one of their answers is enough while nothing is wrong. Pure. (docs/adr/0077)
+ * Selects the nodes to poll in one round, so that the cost per node does not grow with the cluster (ADR-0077). Config
+ * servers learn of a newer set first, so in the steady state one server's report is enough. Pure.
  */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 
-/** While something is wrong, this many further nodes are asked in a round: with three servers, all of a cluster of eight. */
+/** Non-servers polled per round during a problem. With three servers, this covers a cluster of eight. */
 const OTHERS_PER_ROUND = 4;
-/** At rest a server asks the same further node in one of so many rounds at most. Else all servers keep the only one busy. */
+/**
+ * In the steady state a server polls the same non-server at most once in this many rounds, or a sole client would be
+ * kept busy.
+ */
 const ROUNDS_BETWEEN = 3;
 
 export interface Round {
-	/** Grows by one with each round. Nodes begin with different numbers, or all would ask the same one. */
+	/** Incremented each round. Nodes start at different numbers, so that they do not all poll the same node. */
 	readonly number: number;
-	/** Rounds since all others were asked. */
+	/** Rounds since all other nodes were last polled. */
 	readonly sinceAll: number;
-	/** All other nodes that are known, config servers among them. */
+	/** All other known nodes, including config servers. */
 	readonly others: readonly NodeUuid[];
 	/** The other config servers. */
 	readonly servers: readonly NodeUuid[];
 	/** Whether this node is a config server. */
 	readonly serving: boolean;
-	/** The last answer of each. */
+	/** The latest poll result for each node. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
-	/** Whether this node knows of no problem, and of no change of the set. */
+	/** Whether there is no known problem and no change of the server set. */
 	readonly quiet: boolean;
-	/** Whether a report contradicts what this node knows. Only the answers of all show who is right. */
+	/** Whether a report contradicts this node's state, which only a poll of all nodes can resolve. */
 	readonly doubt: boolean;
-	/** The node that changes the server set now; undefined while none does. */
-	readonly changing: NodeUuid | 'somebody' | undefined;
+	/**
+	 * The coordinator of the current change of the server set; `unknown` if not identified; undefined without a change.
+	 */
+	readonly changing: NodeUuid | 'unknown' | undefined;
 }
 
-/** @returns some of `others` */
+/** Returns the subset of `others` to poll in this round. */
 export const whomToAsk = (round: Round): ReadonlySet<NodeUuid> => {
 	const {number, sinceAll, others, servers, serving, answers, quiet, doubt, changing} = round;
-	// A config server has to know who answers: it asks them whether their locks are back (src/heal/readiness.ts).
+	// A config server must know which nodes are up, to check that they have reclaimed their locks
+	// (src/heal/readiness.ts).
 	const wantsAll = doubt || (serving && !quiet);
 	const isDue = wantsAll && changing === undefined && sinceAll * OTHERS_PER_ROUND >= others.length;
-	// A node that is not heard of for some rounds counts as dead, and its change as cut off.
-	if (isDue || changing === 'somebody') return new Set(others);
+	// The coordinator must be found: after a few rounds without its report, the change counts as interrupted.
+	if (isDue || changing === 'unknown') return new Set(others);
 	const chosen = new Set(
 		quiet && !serving && servers.length > 0 ? [servers[number % servers.length]!] : servers,
 	);
-	// Further nodes in turn, so that what no server reports is found, too, such as a second filesystem, or the first.
+	// Poll non-servers round robin, to find what no server reports, such as a second filesystem or the first one.
 	const further = others.filter(node => !servers.includes(node));
 	const count = servers.length > 0 && (quiet || changing !== undefined) ? 1 : OTHERS_PER_ROUND;
 	const turns = quiet && serving ? Math.max(further.length, ROUNDS_BETWEEN) : further.length;

@@ -24,7 +24,7 @@ const optionsOf = (stdout: string, ask: (peer: PeerToAsk) => PeerAnswer): Discov
 	ask: async peer => Promise.resolve(ask(peer)),
 });
 
-test('members and what each of them says; never oneself', async t => {
+test('polls every member except itself and returns the results', async t => {
 	const asked: PeerToAsk[] = [];
 	const set = setOf(1, [2]);
 	const found = await discover(
@@ -52,7 +52,7 @@ test('members and what each of them says; never oneself', async t => {
 	);
 });
 
-test('the more nodes a command asks, the longer each may take; the rounds of the loop stay short', async t => {
+test('scales the timeout with the node count for commands, but not for periodic rounds', async t => {
 	const limitOf = async (others: number, whom?: DiscoverOptions['whom']): Promise<number | undefined> => {
 		let limit: number | undefined;
 		const ask: DiscoverOptions['ask'] = async (_peer, {timeoutMs}) => {
@@ -67,7 +67,7 @@ test('the more nodes a command asks, the longer each may take; the rounds of the
 	t.is(await limitOf(50, all => new Set(all)), 2000);
 });
 
-test('all at once: one that takes its time holds nobody up', async t => {
+test('polls in parallel, so a slow node delays no other', async t => {
 	const order: string[] = [];
 	let release: (answer: PeerAnswer) => void;
 	const slow = new Promise<PeerAnswer>(resolve => (release = resolve));
@@ -87,7 +87,7 @@ test('all at once: one that takes its time holds nobody up', async t => {
 	t.is(found.answers.size, 2);
 });
 
-test('glusterd down or missing: members unknown, known servers are asked all the same', async t => {
+test('polls the known servers even if glusterd is down or missing', async t => {
 	const alsoAsk = [
 		{uuid: uuidOf(1), addresses: ['h1']},
 		{uuid: uuidOf(2), addresses: ['h2']},
@@ -113,7 +113,7 @@ test('glusterd down or missing: members unknown, known servers are asked all the
 	t.like(missing, {members: null, problem: 'The program gluster is not installed'});
 });
 
-test('a server that glusterd lists too is asked at all its names', async t => {
+test('polls a server at both its glusterd names and its recorded address', async t => {
 	const asked: PeerToAsk[] = [];
 	await discover(
 		{
@@ -128,7 +128,7 @@ test('a server that glusterd lists too is asked at all its names', async t => {
 	t.deepEqual(asked[0]?.addresses, ['h2', '10.0.0.2']);
 });
 
-test('only those are asked that were chosen, all are known', async t => {
+test('polls only the selected nodes but lists all', async t => {
 	const chosen = await discover(
 		{...optionsOf(xml(2, 3), () => silent), whom: others => new Set(others.slice(1))},
 		{signal},
@@ -137,7 +137,7 @@ test('only those are asked that were chosen, all are known', async t => {
 	t.deepEqual([...chosen.answers.keys()], [uuidOf(3)]);
 });
 
-test('error messages', t => {
+test('reports the innermost message of a failed request', t => {
 	t.is(errorMessage('text'), 'text');
 	t.is(errorMessage(new Error('a')), 'a');
 	t.is(errorMessage(new TypeError('fetch failed', {cause: new Error('refused')})), 'refused');

@@ -28,7 +28,7 @@ const ask = async (port: number, options: Partial<AskOptions> = {}): Promise<Pee
 const problem = (answer: PeerAnswer): string =>
 	answer.kind === 'report' ? 'report' : `${answer.kind}: ${answer.problem}`;
 
-test('a report', async t => {
+test('returns the report of a member', async t => {
 	const port = await listenAsNodeA(t, (request, response) => {
 		t.is(request.url, '/v1/peer/status');
 		response.end(json);
@@ -37,12 +37,12 @@ test('a report', async t => {
 	t.like(answer, {kind: 'report', report, address: '127.0.0.1'});
 });
 
-test('a question leaves nothing at a signal that lives for months', async t => {
+test('leaves no listener on a long-lived abort signal', async t => {
 	const lasting = new AbortController().signal;
 	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
 	await askAddress({uuid: NODE_A, address: '127.0.0.1', port}, {credentials, signal: lasting});
 	t.deepEqual(getEventListeners(lasting, 'abort'), []);
-	// Where Node keeps the signals that AbortSignal.any has derived.
+	// Node stores the signals derived by AbortSignal.any under this symbol.
 	const derived = Object.getOwnPropertySymbols(lasting).filter(symbol =>
 		/dependant/i.test(symbol.description ?? ''),
 	);
@@ -54,7 +54,7 @@ test('a question leaves nothing at a signal that lives for months', async t => {
 	t.is(gone.kind, 'silent');
 });
 
-test('nobody listens: silent', async t => {
+test('is silent if the connection is refused', async t => {
 	const server = createTcpServer().listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	const {port} = server.address() as AddressInfo;
@@ -63,7 +63,7 @@ test('nobody listens: silent', async t => {
 	t.regex(problem(await ask(port)), /^silent: 127.0.0.1:\d+: .*ECONNREFUSED/);
 });
 
-test('a name that does not resolve: silent', async t => {
+test('is silent if the name does not resolve', async t => {
 	const answer = await askAddress(
 		{uuid: NODE_A, address: 'no.such.invalid', port: 80},
 		{credentials, signal, timeoutMs: 5000},
@@ -71,29 +71,29 @@ test('a name that does not resolve: silent', async t => {
 	t.is(answer.kind, 'silent');
 });
 
-test('accepts and says nothing: silent after its time', async t => {
+test('times out if the peer accepts but never responds', async t => {
 	const port = await listenAsNodeA(t, () => undefined);
 	const start = performance.now();
-	t.regex(problem(await ask(port, {timeoutMs: 300})), /^silent: .*no whole answer within 300 ms/);
+	t.regex(problem(await ask(port, {timeoutMs: 300})), /^silent: .*no complete response within 300 ms/);
 	t.true(performance.now() - start < 10_000);
 });
 
-test('begins and never ends: silent after its time', async t => {
+test('times out if the response never ends', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => {
 		response.write('{');
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no whole answer within 1500 ms/);
+	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no complete response within 1500 ms/);
 });
 
-test('a drop at a time: silent after its time', async t => {
+test('times out if the response trickles in', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => {
 		const timer = setInterval(() => response.write(' '), 10);
 		response.on('close', () => clearInterval(timer));
 	});
-	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no whole answer/);
+	t.regex(problem(await ask(port, {timeoutMs: 1500})), /^silent: .*no complete response/);
 });
 
-test('an endless answer is cut off at the limit, and the connection with it', async t => {
+test('closes the connection when a response exceeds the size limit', async t => {
 	let sent = 0;
 	let closed: () => void;
 	const done = new Promise<void>(resolve => (closed = resolve));
@@ -113,7 +113,7 @@ test('an endless answer is cut off at the limit, and the connection with it', as
 	t.true(sent < 64 * 1024 * 1024);
 });
 
-test('garbage, another status, a redirect, an empty answer: invalid', async t => {
+test('rejects garbage, an empty body, redirects and other status codes', async t => {
 	let body: string | Buffer = 'hello';
 	let status = 200;
 	const port = await listenAsNodeA(t, (_request, response) => {
@@ -128,7 +128,7 @@ test('garbage, another status, a redirect, an empty answer: invalid', async t =>
 	for (status of [204, 302, 404, 500]) t.regex(problem(await ask(port)), new RegExp(`status ${status}$`));
 });
 
-test('not HTTP at all', async t => {
+test('returns no report from a server that does not speak HTTP', async t => {
 	const server = createTcpServer(socket => {
 		socket.on('error', () => undefined);
 		socket.end('SSH-2.0-OpenSSH_9.2\r\n');
@@ -139,14 +139,14 @@ test('not HTTP at all', async t => {
 	t.not(answer.kind, 'report');
 });
 
-test('another node’s report: invalid', async t => {
+test('rejects the report of another node', async t => {
 	const port = await listenAsNodeA(t, (_request, response) =>
 		response.end(JSON.stringify(reportOf(2, null))),
 	);
-	t.regex(problem(await ask(port)), /^invalid: .*it reports as node 00000002-.*, not 11111111-/);
+	t.regex(problem(await ask(port)), /^invalid: .*expected node 11111111-.*report is from node 00000002-/);
 });
 
-test('several addresses: the first report wins, a wrong answer beats silence', async t => {
+test('returns the first report of several addresses, and prefers an invalid response to none', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => response.end(json));
 	const peer = {uuid: NODE_A, port};
 	t.like(await askPeer({...peer, addresses: ['127.9.9.9', '127.0.0.1']}, {credentials, signal}), {
@@ -160,11 +160,11 @@ test('several addresses: the first report wins, a wrong answer beats silence', a
 	t.like(other, {kind: 'invalid', address: '127.0.0.1'});
 	t.like(await askPeer({...peer, addresses: []}, {credentials, signal}), {
 		kind: 'silent',
-		problem: 'it has no address',
+		problem: 'no address is known',
 	});
 });
 
-test('an address that hangs leaves time for the next', async t => {
+test('tries the next address when one hangs', async t => {
 	let hang = true;
 	const port = await listenAsNodeA(t, (_request, response) => {
 		if (!hang) response.end(json);
@@ -177,7 +177,7 @@ test('an address that hangs leaves time for the next', async t => {
 	t.is(answer.kind, 'report');
 });
 
-test('aborted: silent, at once', async t => {
+test('returns at once when aborted', async t => {
 	const port = await listenAsNodeA(t, () => undefined);
 	const controller = new AbortController();
 	const asking = askPeer(
@@ -188,14 +188,14 @@ test('aborted: silent, at once', async t => {
 	t.regex(problem(await asking), /^silent: .*stopping/);
 });
 
-test('a report in clear text, as version 0.2 sends it, is not accepted', async t => {
+test('rejects a clear-text report of version 0.2', async t => {
 	const server = createServer((_request, response) => response.end(json)).listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	t.teardown(() => server.close());
 	t.regex(problem(await ask((server.address() as AddressInfo).port)), /^untrusted: .*does not use TLS.*0\.2/);
 });
 
-test('a report from an unlisted key is not accepted, although that node trusts this one', async t => {
+test('rejects a report from an unlisted key, even if that node trusts this one', async t => {
 	const key = await newKey();
 	// Its own replica lists its key, under a signature that this node cannot verify.
 	const forged = withKey(credentials.keyring, NODE_A, key, key);
@@ -206,7 +206,7 @@ test('a report from an unlisted key is not accepted, although that node trusts t
 	});
 });
 
-test('a member at the address of another one is named', async t => {
+test('names the member that responds at the address of another', async t => {
 	await using node = await startNode();
 	const answer = await askAddress(
 		{uuid: NODE_B, address: '127.0.0.1', port: node.port},

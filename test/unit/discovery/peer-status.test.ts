@@ -15,11 +15,11 @@ const parse = (stdout: string, exitCode = 0, stderr = ''): PeerStatus =>
 	parsePeerStatus({exitCode, stdout, stderr});
 const problem = (status: PeerStatus): string => (status.kind === 'problem' ? status.problem : 'members');
 
-test('a lone node', t => {
+test('lists no members on a node without peers', t => {
 	t.deepEqual(parse(wrap('<peerStatus/>')), {kind: 'members', members: [], unidentified: []});
 });
 
-test('one peer, and two of which one is disconnected and has several names', t => {
+test('lists peers with their aliases and connection state', t => {
 	t.deepEqual(parse(wrap(`<peerStatus>${peer(2)}</peerStatus>`)), {
 		kind: 'members',
 		members: [{uuid: uuidOf(2), addresses: ['h2'], connected: true}],
@@ -34,22 +34,22 @@ test('one peer, and two of which one is disconnected and has several names', t =
 	});
 });
 
-test('glusterd is down: exit code 1 and plain text, although --xml was asked for', t => {
+test('reports the plain-text error that is printed when glusterd is down', t => {
 	const text = 'Connection failed. Please check if gluster daemon is operational.\n';
 	t.is(problem(parse(text, 1)), `gluster peer status: ${text.trim()}`);
 	t.is(problem(parse('', 1, 'not found')), 'gluster peer status: not found');
-	t.is(problem(parse('', 124)), 'gluster peer status: it ended with 124');
+	t.is(problem(parse('', 124)), 'gluster peer status: exited with status 124');
 });
 
-test('an error inside the XML', t => {
+test('reports an error inside the XML', t => {
 	t.regex(
 		problem(parse('<cliOutput><opRet>-1</opRet><opErrstr>no\u001b way</opErrstr></cliOutput>')),
 		/no {2}way$/,
 	);
-	t.regex(problem(parse('<cliOutput><opRet>-1</opRet><opErrstr/></cliOutput>')), /opRet is "-1"/);
+	t.regex(problem(parse('<cliOutput><opRet>-1</opRet><opErrstr/></cliOutput>')), /failed with opRet "-1"/);
 });
 
-test('a probe that has not ended has no UUID and can’t be asked', t => {
+test('lists a peer without a UUID as unidentified', t => {
 	const zero = '00000000-0000-0000-0000-000000000000';
 	t.deepEqual(parse(wrap(`<peerStatus>${peer(9, {uuid: zero})}${peer(2)}</peerStatus>`)), {
 		kind: 'members',
@@ -60,7 +60,7 @@ test('a probe that has not ended has no UUID and can’t be asked', t => {
 	t.deepEqual(nameless.kind === 'members' ? nameless.unidentified : [], ['a peer without a valid name']);
 });
 
-test('a name that is none is left out, its node is not', t => {
+test('omits invalid names but keeps the member', t => {
 	const status = parse(wrap(`<peerStatus>${peer(2, {names: ['$(id)', 'a b']})}</peerStatus>`));
 	t.deepEqual(status, {
 		kind: 'members',
@@ -69,7 +69,7 @@ test('a name that is none is left out, its node is not', t => {
 	});
 });
 
-test('garbage of many kinds is a problem, never a shorter list', t => {
+test('reports malformed or truncated output as a problem, never as a shorter list', t => {
 	const whole = wrap(`<peerStatus>${peer(2)}${peer(3)}</peerStatus>`);
 	const bad = [
 		'',
@@ -86,13 +86,13 @@ test('garbage of many kinds is a problem, never a shorter list', t => {
 	for (let n = 0; n < whole.trimEnd().length; n++) t.is(parse(whole.slice(0, n)).kind, 'problem', String(n));
 });
 
-test('huge output is refused', t => {
-	t.regex(problem(parse(' '.repeat(3_000_000))), /more than/);
+test('rejects oversized output', t => {
+	t.regex(problem(parse(' '.repeat(3_000_000))), /exceeds \d+ characters/);
 	const many = Array.from({length: 1025}, (_, i) => peer(i + 1)).join('');
 	t.regex(problem(parse(wrap(`<peerStatus>${many}</peerStatus>`))), /more than 1024 peers/);
 });
 
-test('hostile text never throws', t => {
+test('never throws on hostile text', t => {
 	fc.assert(
 		fc.property(fc.string({unit: 'binary'}), text => {
 			t.is(parse(text).kind, 'problem');
