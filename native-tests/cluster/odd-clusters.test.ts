@@ -16,7 +16,7 @@ nativeTest(
 		await using cluster = await Cluster.up(2);
 		const [h1, h2] = [cluster.host(1), cluster.host(2)];
 		await stopHekafsd(cluster.daemon(h2));
-		await waitFor(async () => /can't be asked/.test((await h1.hfs(['serve'])).stderr), {
+		await waitFor(async () => /members are unreachable/.test((await h1.hfs(['serve'])).stderr), {
 			what: 'founding is refused while h2 is silent',
 		});
 		t.is((await h1.hfs(['serve'])).exitCode, 6);

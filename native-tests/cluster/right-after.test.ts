@@ -21,7 +21,8 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(3, {beforeStart: hideMount});
 		await cluster.bootstrap();
-		for (const host of cluster.lab.hosts.slice(1)) t.regex(await config(host, 'serve'), /is a config server/);
+		for (const host of cluster.lab.hosts.slice(1))
+			t.regex(await config(host, 'serve'), /is now one of \d config servers/);
 		// Its exit code is that of the state, which is healthy once the heals are counted.
 		t.regex(await config(cluster.host(2), 'remount'), /generation \d+ is in use/);
 	},

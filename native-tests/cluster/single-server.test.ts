@@ -19,7 +19,7 @@ nativeTest(NEEDS, 'the brick of the only server is killed: writers wait for it',
 		t.is(await host.shell(`cat ${ROOT}/at-once ${ROOT}/later`), `${round}\n${round}\n`);
 	}
 	// GlusterFS' client would have found the brick, too, but after 3 s.
-	t.regex(cluster.outputOf(host), /connect to the servers of epoch 1: enough of them are back/);
+	t.regex(cluster.outputOf(host), /reconnect to the servers of epoch 1: a quorum is reachable again/);
 
 	const sockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
 	t.regex(await sockets(), /^changelog-\w+\.sock\n$/);

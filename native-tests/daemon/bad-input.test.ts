@@ -99,7 +99,7 @@ nativeTest(NEEDS, 'a state file of a newer version is refused with words and lef
 	t.regex(running.output(), /state\.json: .*written by another version of HekaFS/);
 	t.regex(
 		running.output(),
-		/Nothing was changed\. Install the version of HekaFS that wrote it, or a newer one/,
+		/Nothing was changed\. Install the version of HekaFS that wrote the file, or a newer one/,
 	);
 	t.is(readFileSync(file, 'utf8'), text);
 	t.is(daemon.mountedType(), undefined);

@@ -41,7 +41,7 @@ nativeTest(
 		const unforced = await waitFor(
 			async () => {
 				const result = await otherHost.hfs(['retire', first.uuid]);
-				return /only cut off/.test(result.stderr) ? result : undefined;
+				return /only partitioned/.test(result.stderr) ? result : undefined;
 			},
 			{intervalMs: 500, what: 'the refusal without the operator’s word'},
 		);

@@ -1,4 +1,4 @@
-/** The results of discovery that the loop needs. */
+/** The cluster view: what the peers report, as far as the controller needs it. Pure. */
 import {type FilesystemId, type NodeUuid, type SetId} from '../membership/ids.ts';
 import {type PeerAnswer} from '../membership/peer-answer.ts';
 import {type Reason} from '../membership/reason.ts';
@@ -9,46 +9,46 @@ import {hasServer, sameSet, type Server, type ServerSet} from '../membership/ser
 export interface ReportedSet {
 	readonly node: NodeUuid;
 	readonly set: ServerSet;
-	/** Whether that node says that it is healthy. */
+	/** Whether that node reports itself as healthy. */
 	readonly healthy: boolean;
 }
 
 export interface Knowledge {
-	/** False until the first answer of discovery. */
+	/** False until the first round of discovery has ended. */
 	readonly asked: boolean;
-	/** How many other nodes there are, members and servers; undefined while glusterd does not tell. */
+	/** The number of other nodes, including servers; undefined while glusterd does not respond. */
 	readonly members: number | undefined;
-	/** How many nodes the keyring lists, this one included. Absent where all `members` count. */
+	/** The number of nodes in the keyring, including this one. If absent, all `members` count. */
 	readonly joined?: number;
 	/** The sets that peers report. */
 	readonly sets: readonly ReportedSet[];
-	/** The new sets of the changes that peers carry out now. */
+	/** The target sets of the changes that peers are coordinating. */
 	readonly acting: readonly SetId[];
-	/** Facts that may explain a problem, but are none by themselves: peers that don't answer. */
+	/** Observations that may explain a problem but are not problems themselves, such as unreachable peers. */
 	readonly hints: readonly Reason[];
 	/** Why this node may not use its filesystem: it has no keyring, or its key was revoked. */
 	readonly notJoined?: Reason | undefined;
-	/** The address of an untrusted peer that says it belongs to a cluster; only for advice. */
+	/** The address of an untrusted peer that claims to belong to a cluster. Used only for advice. */
 	readonly nearbyCluster?: string | undefined;
-	/** Whether each config server, other than this node, said last that it is healthy. */
+	/** Whether every other config server reported itself as healthy in its latest report. */
 	readonly areServersHealthy?: boolean;
-	/** Why bricks do not run, as their servers report. */
+	/** The `brick-down` reason of each server that reports one. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 }
 
-/** The sets that these reports name. */
+/** Extracts the server sets from status reports. */
 export const setsIn = (reports: readonly StatusReport[]): readonly ReportedSet[] =>
 	reports.flatMap(({node, set, health}) =>
 		set === null ? [] : [{node: node.uuid, set, healthy: health === 'healthy'}],
 	);
 
-/** Whether servers of `set` have reported it, and each of them that it is healthy. */
+/** Whether at least one server of `set` reports that set, and all that do are healthy. */
 export const isHealthyBy = (sets: readonly ReportedSet[], set: ServerSet): boolean => {
 	const ofServers = sets.filter(each => hasServer(set, each.node) && sameSet(each.set, set));
 	return ofServers.length > 0 && ofServers.every(({healthy}) => healthy);
 };
 
-/** Whether each of these servers has answered last that it is healthy. */
+/** Whether each of these servers was healthy in its latest poll. */
 export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<NodeUuid, PeerAnswer>): boolean =>
 	servers.every(({uuid}) => {
 		const answer = answers.get(uuid);
@@ -58,7 +58,7 @@ export const areHealthy = (servers: readonly Server[], answers: ReadonlyMap<Node
 const countOf = (sets: readonly ReportedSet[], filesystemId: FilesystemId): number =>
 	sets.filter(({set}) => set.filesystemId === filesystemId).length;
 
-/** The filesystem of this node or, if it has none yet, that of most peers. */
+/** Returns this node's filesystem or, if it has none, the one that most peers report. */
 const followedOf = (sets: readonly ReportedSet[], own: FilesystemId | undefined): FilesystemId | undefined =>
 	own ??
 	sets
@@ -68,7 +68,7 @@ const followedOf = (sets: readonly ReportedSet[], own: FilesystemId | undefined)
 			undefined,
 		);
 
-/** The set of the newest epoch that peers report, of the filesystem that this node follows. */
+/** Returns the reported set with the highest epoch, within the filesystem that this node follows. */
 export const newestOf = (
 	sets: readonly ReportedSet[],
 	own: FilesystemId | undefined,
@@ -83,14 +83,17 @@ export const newestOf = (
 		);
 };
 
-/** Peers report another filesystem than ours. Nodes may then write only if it is certain that theirs goes on. */
+/** A peer reports a different filesystem. This node may write only if its own filesystem is certain to prevail. */
 export interface TwoFilesystems {
 	readonly reason: Reason;
-	/** Whether more than half of all members belong to ours. No other filesystem can have that majority, so ours goes on. */
+	/** Whether more than half of all members use this node's filesystem, which no other filesystem can then match. */
 	readonly oursGoesOn: boolean;
 }
 
-/** @param own undefined: this node has no filesystem yet */
+/**
+ * Detects a second filesystem in the cluster.
+ * @param own Undefined if this node has no filesystem yet.
+ */
 export const otherFilesystem = (
 	{sets, members, joined}: Pick<Knowledge, 'sets' | 'members' | 'joined'>,
 	own: FilesystemId | undefined,
@@ -105,6 +108,8 @@ export const otherFilesystem = (
 	};
 };
 
-/** The newest set that this node may follow: none while it is not clear which of two filesystems goes on. */
+/**
+ * Returns the newest set that this node may follow; undefined while it is unclear which of two filesystems prevails.
+ */
 export const setToFollow = (knowledge: Knowledge, own: FilesystemId | undefined): ServerSet | undefined =>
 	otherFilesystem(knowledge, own)?.oursGoesOn === false ? undefined : newestOf(knowledge.sets, own);

@@ -1,4 +1,4 @@
-/** The state that the loop, a change of the set and the requests of other nodes share: this node, its ports, and what it knows now. */
+/** The state shared by the controller, the coordinator of a change, and the handlers of peer requests. */
 import {type Pace} from '../util/repeat.ts';
 import {HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
@@ -22,7 +22,10 @@ import {type Look} from './probe.ts';
 import {type StateStore} from './node-state-store.ts';
 import {Switching} from './reconfigure/switching.ts';
 
-/** Each one that looks every three seconds takes a millisecond a second on each brick. */
+/**
+ * An idle node probes every 3 s, which costs each brick about 0.1 % of a CPU. Beyond this many nodes, each probes less
+ * often.
+ */
 const IDLE_NODES = 25;
 
 type Needs = 'own users' | 'the cluster';
@@ -34,77 +37,87 @@ export interface Ports extends Clock {
 	readonly bricks: Bricks;
 	readonly overlay: OverlayControl;
 	readonly peers: PeerPort;
-	/** Undefined where no other hekafsd takes over. */
+	/** Undefined if no later hekafsd can take over from this one. */
 	readonly lockCheck?: KeptLockCheck | undefined;
-	/** Whether watchers or hooks on this node wait for the changes of other nodes; by default none do. */
+	/** Whether inotify watchers or hooks on this node wait for remote changes. Default: false. */
 	readonly isListening?: () => boolean;
-	/** One line to the log. */
+	/** Writes one line to the log. */
 	readonly log: (text: string) => void;
-	/** Called before and after each step of a change, with `before:N`, `before:KIND` or `after:N`, and at the steps in src/trust/; only tests give one. */
+	/**
+	 * Test hook, called around each step of a change (`before:N`, `before:KIND`, `after:N`) and at the steps in
+	 * src/trust/.
+	 */
 	readonly atStep?: ((at: string) => Promise<void>) | undefined;
 }
 
-/** How long writers wait for a change that a peer has announced, when nothing more is heard of it. */
+/** How long writers wait for a change that a peer announced, if no further request follows. */
 const SWITCHING_LIMIT_MS = 30_000;
-/** How long closing the gate waits for mutations in flight. The fence cuts off those that hang longer. */
+/** How long closing the gate waits for mutations in flight. The fence stops those that hang longer. */
 const DRAIN_LIMIT_MS = 3000;
 const DRAIN_POLL_MS = 5;
-/** A health check every ten seconds counts as use: it is to see what is true now. */
+/** Just over 10 s, so that a health check every ten seconds counts as use and sees current state. */
 const IDLE_AFTER_MS = 11_000;
-/** The most that the lease of the gate allows (src/membership/gate.ts): a rest of three seconds, and a look that hangs for two. */
+/**
+ * The maximum that the gate's lease allows (src/membership/gate.ts): a 3 s interval plus a probe that hangs for 2 s.
+ */
 const IDLE_FACTOR = 3;
 
+/** This node's identity, ports and current state, with the mutexes that serialize changes to its mounts and brick. */
 export class Node {
 	readonly self: NodeUuid;
 	readonly ports: Ports;
-	/** Whether writers wait for a change of the set. */
+	/** Tracks the change of the server set for which writers wait. */
 	readonly switching: Switching;
 	state: NodeState | undefined;
 	current: GenerationMount | undefined;
 	look: Look | undefined;
-	/** When the mount in use last answered. */
+	/** When the current mount last responded. */
 	answeredAtMs = 0;
-	/** The members of the cluster with this node, as discovery last knew them. */
+	/** The number of members including this node, as of the last round of discovery. */
 	clusterSize = 1;
-	/** The newest epoch that this node has heard of: it is pointless to wait for an older one. */
+	/** The highest epoch reported by any peer. Waiting for a mount of an older one is pointless. */
 	heardEpoch = 0;
-	/** Whether this process has asked the other nodes. Until then it may have missed a newer set. */
+	/** Whether this process has polled its peers. Until then it may have missed a newer set. */
 	asked = false;
-	/** The brick directory that is being put aside, or was. It is not started, whatever the state says, until a new one has its name. */
+	/**
+	 * The brick directory that is being archived, or was. It is not started, even if the state file names it, until it
+	 * is recreated.
+	 */
 	dropped: string | undefined;
-	/** The last correction, if it has failed, with the reason. */
+	/** The last reconcile action and its error, if it failed. */
 	failed: string | undefined;
-	/** Whether the disk of the brick is full: then the brick stays stopped. */
+	/** Whether the brick's disk is full, which keeps the brick stopped. */
 	diskFull = false;
-	/** The brick directory that was rolled back (membership/brick-clock.ts); it is never served again. */
+	/** The brick directory that was rolled back (membership/brick-clock.ts). It is never served again. */
 	outdated: string | undefined;
 	/**
-	 * Names that lead to different files on the servers although none of them is blamed, since a power cut hit all of them during a change.
-	 * Paths from the root, bytes in latin1.
+	 * Paths that resolve to different files on different servers although no server is blamed, because all lost power
+	 * during a change. Relative to the root, with bytes as latin1.
 	 */
 	readonly contradictory = new Set<string>();
-	/** Problems beyond the mount, by source, so that each source replaces its own. */
+	/** Problems that a probe does not show, keyed by source so that each source replaces only its own. */
 	readonly problems = new Map<
 		'brick' | 'copy' | 'discovery' | 'mount' | 'port' | 'self-heal' | 'split-brain',
 		Reason
 	>();
 	/**
-	 * Called when another generation is in use, or when it is known why none is or will be for a while, so that the gate follows at once. The
-	 * loop sets it.
+	 * Makes the controller update the gate at once. Called after a switchover, and when it becomes known that no mount
+	 * will be available for a while. Set by the controller.
 	 */
 	switched: () => void = () => undefined;
-	/** The new set of the change that this node carries out now. */
+	/** The target set of the change that this node is coordinating. */
 	acting: SetId | undefined;
-	/** The node that last sent a request for a change of the set. */
+	/** The node that last sent a request for a change of the server set. */
 	heardFrom: NodeUuid | undefined;
-	/** When this node last heard that a node carries out the change that is pending here. */
+	/** When the coordinator of the locally pending change last showed a sign of life. */
 	pendingHeardAtMs: number;
-	/** The change for which writers wait or last waited, and the generation whose locks were checked when it began. */
+	/** The latest change before which this node's locks were checked. */
 	#checked: LockCheck | undefined;
 	#queue: Promise<unknown> = Promise.resolve();
 	#bricks: Promise<unknown> = Promise.resolve();
 	#waiting = 0;
 
+	/** @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_STATE_INVALID if the state file cannot be loaded. */
 	constructor(self: NodeUuid, ports: Ports) {
 		this.self = self;
 		this.ports = ports;
@@ -120,8 +133,8 @@ export class Node {
 	}
 
 	/**
-	 * Whether nobody has used this node's filesystem for a while, and no watcher or hook waits for changes. A config server is never idle:
-	 * all nodes rely on it.
+	 * Whether the filesystem has not been used on this node recently and no watcher or hook waits for changes. A config
+	 * server is never idle, because all nodes rely on it.
 	 */
 	get isIdle(): boolean {
 		return this.state?.brick == null && this.#hasNoUsers;
@@ -138,9 +151,9 @@ export class Node {
 	}
 
 	/**
-	 * How often background work is to be done.
-	 * @param everyMs the same on a node that is in use
-	 * @param needs who needs the work. A config server keeps its pace for the cluster, and in everything while it is not healthy.
+	 * Scales the interval of background work, which runs less often on a node without users.
+	 * @param everyMs The interval on a node that is in use.
+	 * @param beneficiary A config server never slows work for `the cluster`, and slows nothing while it is unhealthy.
 	 */
 	paceOf(everyMs: number, needs: Needs = 'own users'): number {
 		const maySlow = this.state?.brick == null || (needs === 'own users' && this.#isHealthy);
@@ -148,38 +161,47 @@ export class Node {
 	}
 
 	/**
-	 * `paceOf` for work that asks the bricks. However many idle nodes there are, together they ask no more often than IDLE_NODES of them.
-	 * Not while a server is away: then a node must know soon which names the others have given (ADR-0062).
+	 * Like `scaleInterval`, for work that loads the bricks: all idle nodes together cause no more load than `IDLE_NODES`
+	 * would. This extra scaling is off while a server is down, because a node must then learn of new names quickly
+	 * (ADR-0062).
 	 */
 	askingPaceOf(everyMs: number): number {
 		const shares = this.isIdle && this.#isHealthy ? Math.ceil(this.clusterSize / IDLE_NODES) : 1;
 		return this.paceOf(everyMs) * shares;
 	}
 
-	/** `paceOf` for `repeat`. */
+	/** Applies `scaleInterval` to a schedule for `repeat`. */
 	paced(pace: Pace, needs?: Needs): () => Pace {
 		return () => ({...pace, everyMs: this.paceOf(pace.everyMs, needs)});
 	}
 
-	/** For how long the mount in use has not answered at all, in ms. */
+	/** Milliseconds for which probes of the current mount have timed out; 0 if the last one did not. */
 	get silentForMs(): number {
 		return this.look?.kind === 'silent' ? this.ports.now() - this.answeredAtMs : 0;
 	}
 
-	/** Whether this node's brick must not be started: it is put aside or rolled back, or its disk is full. */
+	/** Whether the brick must stay stopped: it is archived or rolled back, or its disk is full. */
 	get keepsBrickStopped(): boolean {
 		const directory = this.state?.brick?.directory;
 		return this.diskFull || (directory !== undefined && [this.dropped, this.outdated].includes(directory));
 	}
 
-	/** @param state undefined: this node belongs to no filesystem */
+	/**
+	 * Persists the node state, then updates it in memory.
+	 * @param state Undefined removes the state file: this node belongs to no filesystem.
+	 * @throws HekafsError HEKAFS_STATE_UNREADABLE or HEKAFS_NO_SPACE.
+	 */
 	setState(state: NodeState | undefined): void {
 		if (state === undefined) this.ports.stateStore.remove();
 		else this.ports.stateStore.write({...state, node: this.self});
 		this.state = state;
 	}
 
-	/** Closes the gate for a change, and waits (bounded) for the mutations in flight (I2). */
+	/**
+	 * Closes the gate for a change, then drains the mutations in flight for up to `DRAIN_LIMIT_MS` (I2).
+	 * @param why Describes the change in the `changing` reason.
+	 * @param limitMs How long the gate stays `switching` if the change never ends.
+	 */
 	async closeForSwitch(to: ServerSet, why: string, limitMs = SWITCHING_LIMIT_MS): Promise<void> {
 		this.switching.begin(why, setIdOf(to), limitMs);
 		const {gate} = this.ports;
@@ -191,7 +213,10 @@ export class Node {
 		await checked;
 	}
 
-	/** Answers as a server of the old set. The vote is written to the disk before the answer (P1). */
+	/**
+	 * Votes as a server of the old set. The vote is persisted before this returns (P1).
+	 * @throws HekafsError as `setState`.
+	 */
 	vote(change: SetChange, ask: Ask): Answer {
 		const {state} = this;
 		if (state === undefined) return {kind: 'behind'};
@@ -203,8 +228,8 @@ export class Node {
 	}
 
 	/**
-	 * Runs one start or stop of this node's brick at a time. This does not wait for a turn, which may take long: another node waits for the
-	 * answer.
+	 * Serializes starts and stops of the local brick. This lock is separate from `runExclusive`, which can be held for
+	 * too long while a peer waits for the response.
 	 */
 	async withBrick<T>(action: () => Promise<T>): Promise<T> {
 		const turn = this.#bricks.then(action);
@@ -213,32 +238,35 @@ export class Node {
 	}
 
 	/**
-	 * Closes the gate for a change that this node follows only in `turnMs`, or when it is used (ADR-0082).
-	 * @returns false when it has to follow with the first; nothing has changed then
+	 * Closes the gate for a change, but postpones the switchover by `delayMs` or until the filesystem is used
+	 * (ADR-0082).
+	 * @returns False, without any effect, if this node must switch over at once.
 	 */
 	defer(to: ServerSet, why: string, turnMs: number): boolean {
 		const {gate, overlay} = this.ports;
 		const isWell = gate.state === 'open' || this.switching.isDeferred;
 		if (!isWell || this.busy || !this.isIdle || overlay.hasLocks()) return false;
-		const text = `${why}; this node is idle, and follows within ${Math.ceil(turnMs / 1000)} s, or when it is used`;
+		const text = `${why}; this node is idle and switches over within ${Math.ceil(turnMs / 1000)} s, or on first use`;
 		this.switching.begin(text, setIdOf(to), SWITCHING_LIMIT_MS, turnMs);
 		this.switched();
 		return true;
 	}
 
-	/** Ends deferring, if this node does. */
+	/** Ends a deferral, if there is one. */
 	resume(): void {
 		if (!this.switching.isDeferred) return;
 		this.switching.resume();
 		this.expectMount(true);
 	}
 
-	/** @param wanted whether writers wait for a new mount; then its thread is started ahead */
+	/** Starts the next mount's thread in advance while writers wait for a new mount, and stops it otherwise. */
 	expectMount(wanted: boolean): void {
 		this.ports.overlay.expect(wanted && !this.switching.isDeferred);
 	}
 
-	/** Checks the locks before the fence; behind it a lock that was lost before can't be told from the others. */
+	/**
+	 * Checks the locks before the fence. Afterwards, a lock that was lost earlier cannot be distinguished from the rest.
+	 */
 	async #checkLocks(to: ServerSet): Promise<void> {
 		const {current} = this;
 		if (current === undefined || this.#checked?.to === setIdOf(to)) return;
@@ -251,21 +279,22 @@ export class Node {
 	}
 
 	/**
-	 * The generation in use when the change to that set began, whose locks were checked then; undefined if this node did not hear of the
-	 * change.
+	 * Returns the generation whose locks were checked when the change to `set` began; undefined if this node was not
+	 * notified of that change.
 	 */
 	heldFrom(set: ServerSet): number | undefined {
 		return this.#checked?.to === setIdOf(set) ? this.#checked.generation : undefined;
 	}
 
-	/** Whether a change or a correction is being carried out or waits for its turn. */
+	/** Whether a change or reconcile action is running or queued. */
 	get busy(): boolean {
 		return this.#waiting > 0;
 	}
 
 	/**
-	 * Runs one action at a time that changes mounts, bricks or the state.
-	 * @throws HekafsError HEKAFS_BUSY when its turn does not come within `waitMs`
+	 * Serializes the actions that change mounts, bricks or the node state.
+	 * @param waitMs Timeout for acquiring the lock; `action` itself is not limited.
+	 * @throws HekafsError HEKAFS_BUSY if the lock is not acquired in time, or the error of `action`.
 	 */
 	async exclusive<T>(waitMs: number, action: () => Promise<T>): Promise<T> {
 		let tooLate = false;
@@ -284,15 +313,15 @@ export class Node {
 				if (started) return;
 				tooLate = true;
 				reject(
-					new HekafsError('HEKAFS_BUSY', 'this node is carrying out another change', {
-						remedy: 'Wait for it, then look with: hfs_config status',
+					new HekafsError('HEKAFS_BUSY', 'this node is busy with another change', {
+						remedy: 'Wait for it to finish, then check `hfs_config status`.',
 					}),
 				);
 			});
 		});
 		try {
 			const result = await Promise.race([turn, late]);
-			if (result === undefined) throw new Error('BUG: a turn that came too late has run');
+			if (result === undefined) throw new Error('BUG: an action ran after its lock timeout');
 			return result.value;
 		} finally {
 			callOff();

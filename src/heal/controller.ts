@@ -1,6 +1,6 @@
 /**
- * The control loop: looks through the mount, decides, opens or closes the gate, then corrects (I2). Nothing else opens the gate (I1);
- * heal/controller-state.ts also closes it, for a change.
+ * The control loop. Each tick probes the mount, decides, sets the gate, and then runs one reconcile action (I2).
+ * Nothing else opens the gate (I1); heal/controller-state.ts also closes it for a change of the server set.
  */
 import createDebug from 'debug';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -22,13 +22,16 @@ import {MARKERS_KEPT_MS} from './metadata.ts';
 
 const debug = createDebug('hekafs:heal');
 
-/** How often the loop looks through the mount. */
+/** Interval between ticks. */
 const TURN_MS = 500;
-/** The same while all is well. GlusterFS' client itself refuses writes without a quorum, and the bricks those of another server set. */
+/**
+ * The interval in the steady state. It can be longer because GlusterFS itself refuses writes without quorum or from an
+ * old set.
+ */
 const CALM_TURN_MS = 1000;
-/** How long the loop waits after a correction that failed. */
+/** Backoff after a failed reconcile action. */
 const RETRY_MS = 2000;
-/** How long, and how often, a command that reports the state looks for a count of the heals. */
+/** Timeout and polling interval for commands that need a current heal count. */
 const COUNT_LIMIT_MS = 30_000;
 const COUNT_POLL_MS = 200;
 /** A timer may fire this much too early by the clock of `Ports.now`. */
@@ -37,33 +40,34 @@ const TIMER_EARLY_MS = 20;
 export interface LoopOptions {
 	readonly node: Node;
 	readonly knowledge: () => Knowledge;
-	/** Called after each turn, even if nothing has changed. */
+	/** Called whenever the gate was evaluated, even if nothing changed. */
 	readonly afterTurn: (decision: Decision) => void;
-	/** Called when nothing is left to be healed. */
+	/** Called when no heals are pending. */
 	readonly mend?: Mend;
 }
 
+/** Drives the gate, the read source and the local brick towards the state that the cluster requires. */
 export class Loop {
 	readonly #options: LoopOptions;
 	readonly #heals: HealCounter;
 	readonly #reads: Reads;
-	/** Cancels the next turn. */
+	/** Cancels the next tick. */
 	#callOff: () => void = () => undefined;
-	/** Cancels the switch of reads to the copy that is due if nothing is mounted soon. */
+	/** Cancels the fallback to the mirror that is due if nothing is mounted soon after the start. */
 	#callOffStart: () => void = () => undefined;
 	#turning: Promise<void> | undefined;
 	#again = false;
 	#stopping = false;
 	#retryAtMs = 0;
-	/** When the last look began; -Infinity: the next turn is to look in any case. */
+	/** When the last probe began; -Infinity forces a probe in the next tick. */
 	#lookedAtMs = -Infinity;
 	#brickMissed = false;
 	/**
-	 * Whether this node has followed a change by itself, has no locks, and has not been used since. A count of its own would only repeat
-	 * that of the servers, and hold their healing up; so it waits for their word (ADR-0082).
+	 * True on a lock-free node that switched over by itself and has not been used since. Its own heal count would only
+	 * repeat that of the servers and slow their healing, so it waits for their reports instead (ADR-0082).
 	 */
 	#isLate = false;
-	/** As in `Knowledge`, at the last round of discovery. */
+	/** `ClusterView.areServersHealthy` as of the last round of discovery. */
 	#areServersHealthy = false;
 	readonly #brickWatch = new BrickWatch();
 	readonly #quorumWatch = new QuorumWatch();
@@ -81,20 +85,24 @@ export class Loop {
 		this.#decision = decide(this.#facts());
 	}
 
+	/** The latest gate decision. */
 	get decision(): Decision {
 		return this.#decision;
 	}
 
+	/** The latest heal count; undefined while unknown. */
 	get heals(): Heals | undefined {
 		return this.#heals.heals;
 	}
 
-	/** As in `Knowledge`. */
+	/** See `ClusterView.notJoined`. */
 	get notJoined(): Reason | undefined {
 		return this.#options.knowledge().notJoined;
 	}
 
-	/** Whether nothing calls for haste: all is well, or this node is idle and waits for its turn or for the servers' count. */
+	/**
+	 * Whether the node is healthy, or is idle and waiting for its deferred switchover or for the servers' heal count.
+	 */
 	get isCalm(): boolean {
 		const {node} = this.#options;
 		if (node.switching.isDeferred) return true;
@@ -104,20 +112,24 @@ export class Loop {
 		);
 	}
 
-	/** To be called before the start, when there is a mount already: a local directory, or the mount of another hekafsd. */
+	/**
+	 * Continues with an existing mount: a local directory, or the mount of the previous hekafsd. Call before `start`.
+	 * @param heals The previous process's last heal count, if any.
+	 */
 	goOn(heals: Heals | undefined): void {
 		const {node} = this.#options;
 		const {current} = node;
-		// Silence counts from now. On a slow machine the start alone may have taken longer than a mount may be silent.
+		// Restart the timeout: on a slow machine, startup alone can take longer than a mount may be unresponsive.
 		node.answeredAtMs = node.ports.now();
 		if (heals === undefined || current?.set === undefined) return;
 		this.#heals.know(heals);
 		this.#upBefore = new Set(current.set.servers.map(({uuid}) => uuid));
 	}
 
+	/** Runs the first tick and keeps ticking until `stop`. */
 	start(): void {
 		const {node} = this.#options;
-		// The first turn may wait long for a mount; reads don't (P4).
+		// The first tick may wait long for a mount, but reads must not (P4).
 		this.#reads.begin();
 		this.#callOffStart = node.ports.after(START_GRACE_MS + TIMER_EARLY_MS, () => {
 			if (!this.#stopping && node.current === undefined) this.#moveGate();
@@ -125,7 +137,7 @@ export class Loop {
 		this.nudge();
 	}
 
-	/** Called when discovery has new answers. */
+	/** Takes in a new cluster view. Called after each round of discovery. */
 	learnt(): void {
 		const {node, knowledge} = this.#options;
 		const newest = newestOf(knowledge().sets, node.state?.filesystemId);
@@ -139,25 +151,25 @@ export class Loop {
 		if (pending != null && knowledge().acting.includes(setIdOf(pending.change.to)))
 			node.pendingHeardAtMs = node.ports.now();
 		if (node.acting === undefined) node.switching.heard(knowledge().acting);
-		// A mount of an older set is fenced, and only a look closes the gate (I2).
+		// A mount of an older set is fenced, and only a probe closes the gate (I2).
 		if (areServersHealthy && node.heardEpoch <= (node.current?.set?.epoch ?? 0)) this.#takeTurn();
 		else this.nudge();
 	}
 
-	/** Makes the next turn come soon; never acts from within the caller. */
+	/** Requests a tick with a fresh probe as soon as possible, without waiting for it. */
 	nudge(): void {
 		this.#lookedAtMs = -Infinity;
 		this.#takeTurn();
 	}
 
-	/** Makes a node that defers a change follow it now. */
+	/** Starts a deferred switchover now. */
 	resume(): void {
 		if (!this.#options.node.switching.isDeferred) return;
 		this.#options.node.resume();
 		this.nudge();
 	}
 
-	/** Runs one whole turn now, for `verify` and after a change. */
+	/** Runs a complete tick with a fresh probe and returns its decision. */
 	async turnNow(): Promise<Decision> {
 		await this.#turning;
 		this.#options.node.resume();
@@ -167,26 +179,26 @@ export class Loop {
 		return this.#decision;
 	}
 
-	/** Counts heals anew. */
+	/** Discards the heal count and counts again. */
 	recount(): void {
 		this.#heals.disturb();
 		this.nudge();
 	}
 
-	/** Counts heals at the next turn. */
+	/** Counts heals in the next tick. The last count stays valid until then. */
 	countSoon(): void {
 		this.#heals.hasten();
 	}
 
 	/**
-	 * Takes turns until the heals are known, or for COUNT_LIMIT_MS.
-	 * @returns the decision made with them
+	 * Ticks until the heal count is known, cannot be obtained, or `COUNT_LIMIT_MS` has passed.
+	 * @returns The last gate decision.
 	 */
 	async untilCounted(): Promise<Decision> {
 		const {node} = this.#options;
 		const sinceMs = node.ports.now();
 		for (;;) {
-			// If the count ends during the turn, the decision of that turn has not used it.
+			// Checked first, because a count that ends during the tick is not part of that tick's decision.
 			const isKnown = this.#heals.isKnown(sinceMs);
 			const decision = await this.turnNow();
 			const canBeCounted = decision.verdict === 'agreed' && node.current?.set !== undefined;
@@ -195,7 +207,7 @@ export class Loop {
 		}
 	}
 
-	/** Closes the gate for good. */
+	/** Closes the gate permanently and waits for the running tick. */
 	async stop(): Promise<void> {
 		this.#stopping = true;
 		this.#callOff();
@@ -204,7 +216,7 @@ export class Loop {
 		await this.#turning;
 	}
 
-	/** The correction that this node would make now. */
+	/** Returns the reconcile action that this node would run now, without running it. */
 	async plannedCorrection(): Promise<Correction> {
 		const {node, knowledge} = this.#options;
 		if (knowledge().notJoined !== undefined) return {kind: 'none'};
@@ -221,7 +233,7 @@ export class Loop {
 			orphaned: isOrphaned(node),
 			newestKnown: setToFollow(knowledge(), state?.filesystemId),
 			mounted: node.current?.set,
-			// A mount that has just answered is alive.
+			// A mount that has just responded is alive.
 			mountAlive: node.look?.kind === 'seen' || ((await node.current?.alive()) ?? false),
 			silentForMs: node.silentForMs,
 			quorumBack: this.#quorumWatch.isBack,
@@ -242,7 +254,7 @@ export class Loop {
 			const again = this.#again;
 			this.#again = false;
 			const {node} = this.#options;
-			// A node that defers looks at nothing, and has to notice its first user soon.
+			// A deferring node does not probe, and must notice its first user quickly.
 			const restMs =
 				this.isCalm && !node.switching.isDeferred ? node.paceOf(CALM_TURN_MS, 'the cluster') : TURN_MS;
 			this.#callOff = node.ports.afterAbout(again ? 0 : restMs, () =>
@@ -254,7 +266,7 @@ export class Loop {
 	async #turn(): Promise<void> {
 		const {node} = this.#options;
 		if (node.switching.isDeferred) {
-			// Nobody has waited so far: the time for which writers wait, and reads before they go to the copy, begins when this ends.
+			// No client has waited yet. The timeouts for writes and for the mirror fallback start when the deferral ends.
 			node.ports.gate.waitAnew();
 			node.answeredAtMs = node.ports.now();
 			if (node.isIdle && !node.switching.isDue) return;
@@ -269,20 +281,20 @@ export class Loop {
 		if (!this.#stopping && node.ports.now() >= this.#retryAtMs) await this.#correct();
 	}
 
-	/** Probes the mount in use, unless the last result is recent enough. */
+	/** Probes the current mount, unless the last result is recent enough. */
 	async #probe(): Promise<void> {
 		const {node} = this.#options;
 		const mount = node.current;
 		if (mount?.set !== undefined && this.notJoined !== undefined)
 			// The bricks refuse this node, and each probe would cost them a TLS handshake.
 			node.look = {kind: 'failed', problem: this.notJoined.text, set: mount.set, reachable: new Set()};
-		// The time for which writers wait for a mount that fails begins at most a turn before that is seen.
+		// Keeps the writers' timeout from starting more than one tick before a failure is seen.
 		else if (this.#isLookRecent) node.answeredAtMs = node.ports.now();
 		else if (mount !== undefined) {
 			this.#lookedAtMs = node.ports.now();
 			const look = await lookThrough(mount, node.askingPaceOf(MARKERS_KEPT_MS));
 			debug('generation %d: %s', mount.generation, look.kind);
-			// Another generation may have come into use meanwhile: the answer of an older one is dropped (I6).
+			// Discard the result if another generation came into use meanwhile (I6).
 			if (node.current === mount) {
 				node.look = look;
 				if (look.kind === 'seen' || look.kind === 'local') node.answeredAtMs = node.ports.now();
@@ -292,8 +304,8 @@ export class Loop {
 	}
 
 	/**
-	 * Waits for a correction, and keeps probing the mount in use meanwhile. The gate's lease would otherwise expire
-	 * during a slow correction, such as the trial mount of a set whose servers do not answer.
+	 * Waits for a reconcile action and keeps probing the current mount meanwhile. The gate's lease would otherwise
+	 * expire during a slow action, such as the trial mount of a set whose servers do not respond.
 	 */
 	async #whileProbing(correction: Promise<void>): Promise<void> {
 		const {node} = this.#options;
@@ -306,7 +318,10 @@ export class Loop {
 		await done;
 	}
 
-	/** A node without users may look more seldom than it takes turns: a config server takes them for its brick, any node to notice a user. */
+	/**
+	 * A node without users may probe less often than it ticks. Ticks are also needed to watch the brick and to notice a
+	 * user.
+	 */
 	get #isLookRecent(): boolean {
 		const {node} = this.#options;
 		if (node.look?.kind !== 'seen' || !this.isCalm) return false;
@@ -314,17 +329,18 @@ export class Loop {
 		return lookMs > turnMs && node.ports.now() - this.#lookedAtMs < lookMs - turnMs / 2;
 	}
 
-	/** Decides, and moves the gate. Closing it comes before everything else, so this runs before any correction (I2). */
+	/** Decides and sets the gate. Runs before any reconcile action, because closing the gate has priority (I2). */
 	#moveGate(): void {
 		const {node, afterTurn, knowledge} = this.#options;
-		// As a failed mount, this sends reads to the mirror at once.
+		// Recording it as a mount problem sends reads to the mirror at once.
 		const {notJoined} = knowledge();
 		if (notJoined !== undefined) node.problems.set('mount', notJoined);
 		else if (node.problems.get('mount')?.code === 'not-joined') node.problems.delete('mount');
 		this.#reads.choose();
 		this.#decision = decide(this.#facts());
 		const {gate} = node.ports;
-		// The copy may serve only behind a closed gate, and a read that fails at a refusing one gives up. So reads wait in between.
+		// The mirror may serve only behind a closed gate, and a read that fails at a refusing gate is not retried. So the
+		// gate passes through `switching` while the read source changes.
 		const isHeld =
 			gate.state === 'open' && !this.#reads.toMount && gate.set({...gate.view(), state: 'switching'});
 		this.#reads.apply();
@@ -347,24 +363,24 @@ export class Loop {
 	async #correct(): Promise<void> {
 		const {node, knowledge} = this.#options;
 		if (knowledge().notJoined !== undefined) {
-			// A brick that version 0.2 left running would go on serving without TLS.
+			// A brick that version 0.2 left running would keep serving without TLS.
 			if (node.state?.brick != null) await stopServing(node).catch(() => undefined);
 			return;
 		}
 		const correction = await this.plannedCorrection();
-		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // Its client found the servers again.
-		// During a change this node follows when it is told to, or when nobody reports the change any more. One that has deferred is not
-		// told: a node without a brick also follows when another one has verified the new set.
+		if (correction.kind === 'none' && node.look?.kind === 'seen') node.problems.delete('mount'); // The client reconnected.
+		// During a change, a node switches over on request, or once no coordinator reports the change. A deferring node
+		// gets no request, so a node without a brick also switches over when a peer has verified the new set.
 		const isFollowing =
 			correction.kind === 'adopt' &&
 			node.state?.brick == null &&
 			correction.set.epoch > (node.current?.set?.epoch ?? Infinity);
 		const held = node.busy || (node.switching.underWay && !isOrphaned(node) && !isFollowing);
-		// A brick that has died is started even then. The change itself restarts bricks, so a brick has died only if it is missing at two
-		// turns in a row.
+		// A dead brick is restarted even during a change. The change itself restarts bricks, so a brick counts as dead
+		// only if it is missing in two consecutive ticks.
 		const missed = this.#brickMissed;
 		this.#brickMissed = held && correction.kind === 'start-brick' && node.state?.pending != null;
-		// Before this node has asked its peers it does nothing: it may have been away, and a newer set may be in use.
+		// Do nothing before the first poll: a newer set may have come into use while this node was down.
 		if (correction.kind === 'none' || correction.kind === 'rebuild-brick' || !node.asked) return;
 		if (held && !(missed && this.#brickMissed)) return;
 		const run = async (): Promise<void> => correct(node, correction);
@@ -378,7 +394,7 @@ export class Loop {
 		this.#again = true;
 	}
 
-	/** `#areServersHealthy` is what discovery has heard from them. `#isLate` marks an idle node that has just followed a change. */
+	/** Updates the heal count if that is due, relying on the servers' reports where possible. */
 	async #countHeals(): Promise<void> {
 		const {current, ports, state} = this.#options.node;
 		const set = current?.set;
@@ -391,7 +407,8 @@ export class Loop {
 		}
 		this.#isLate &&= this.#options.node.isIdle;
 		if (this.#isLate) return;
-		// Each count costs a process, and every brick a client. So by routine each server answers for its own brick, and all believe it.
+		// A count costs a process and a connection to every brick. So in the steady state each server checks only its own
+		// brick, and all nodes trust the servers' reports.
 		const isVouchedFor = this.#heals.isAtRest && this.#areServersHealthy;
 		const brick = state?.brick?.directory;
 		if (isVouchedFor && brick === undefined) return;
@@ -401,7 +418,7 @@ export class Loop {
 		if (changed) this.nudge();
 	}
 
-	/** Whether this node sees all servers of the set, and they say that they are healthy in it. */
+	/** Whether this node is connected to all servers of the set, and they report it as healthy. */
 	#areServersClean(set: ServerSet): boolean {
 		const {node, knowledge} = this.#options;
 		return seesAll(node.look, set) && isHealthyBy(knowledge().sets, set);
@@ -424,7 +441,7 @@ export class Loop {
 		if (failed !== undefined) return failed;
 		if (node.state !== undefined || !asked || sets.length > 0) return reasonFor.starting();
 		if (nearbyCluster !== undefined && joined === 0) return reasonFor.notJoined(nearbyCluster);
-		// A node that can't be asked may well be a config server, so this must not be reported as "no filesystem".
+		// An unreachable node may be a config server, so this must not be reported as "no filesystem".
 		return hints[0] ?? (members === 0 ? reasonFor.noMembers() : reasonFor.noFilesystem());
 	}
 
@@ -443,7 +460,9 @@ export class Loop {
 			blocking: notJoined === undefined ? (two?.oursGoesOn === false ? [two.reason] : []) : [notJoined],
 			problems: [
 				...(two?.oursGoesOn === true ? [two.reason] : []),
-				...(lacksBrick(node.state, node.self) ? [reasonFor.brickLost('this node does not know it')] : []),
+				...(lacksBrick(node.state, node.self)
+					? [reasonFor.brickLost('this node has no record of the brick directory')]
+					: []),
 				...node.problems.values(),
 			],
 			hints: knowledge().hints,

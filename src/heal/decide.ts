@@ -1,4 +1,4 @@
-/** Decides from what was seen what the gate shall be, and why. Pure: no clock, no files. */
+/** Derives the gate's state, and the reasons for it, from the observed state. Pure. */
 import {type GateState} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
@@ -11,26 +11,29 @@ import {type Heals} from './ports.ts';
 export interface Facts {
 	/** Undefined while nothing is mounted. */
 	readonly look: Look | undefined;
-	/** For how long the mount in use has not answered; 0 when the last look succeeded. */
+	/** How long probes of the current mount have timed out; 0 if the last one did not. */
 	readonly silentForMs: number;
-	/** For how long looks through the mount in use have failed. */
+	/** Time since the current mount last responded. */
 	readonly failedForMs: number;
-	/** This node, if it is a config server whose brick runs, or will be started again within a moment. */
+	/** This node, if it is a config server whose brick is running or about to be restarted. */
 	readonly ownServer: NodeUuid | undefined;
-	/** The change of the set under way, as a sentence; undefined when there is none or it took too long. */
+	/** Describes the current change of the server set; undefined if there is none or it timed out. */
 	readonly switching: string | undefined;
 	readonly stopping: boolean;
-	/** Reasons that close the gate whatever the mount shows: two filesystems in one cluster, or a node that has not joined. */
+	/**
+	 * Reasons that close the gate regardless of the probe: two filesystems in one cluster, or a node that has not
+	 * joined.
+	 */
 	readonly blocking: readonly Reason[];
-	/** Problems beyond the mount: of this node's brick or its self-heal daemon. */
+	/** Problems that a probe does not show, such as with the local brick or self-heal daemon. */
 	readonly problems: readonly Reason[];
-	/** Facts that may explain a closed gate, but are no problems by themselves. */
+	/** Observations that may explain a closed gate but are not problems themselves. */
 	readonly hints: readonly Reason[];
-	/** Why bricks do not run, as their servers report. */
+	/** The `brick-down` reason of each server that reports one. */
 	readonly bricksDown: ReadonlyMap<NodeUuid, Reason>;
 	/** Why nothing is mounted. */
 	readonly notMounted: Reason;
-	/** Whether this node has just started and is mounting the filesystem: file operations wait for that. */
+	/** Whether this node has just started and is still mounting. File operations wait for that. */
 	readonly mounting: boolean;
 	/** Undefined while unknown. */
 	readonly heals: Heals | undefined;
@@ -39,23 +42,23 @@ export interface Facts {
 export interface Decision {
 	readonly gate: GateState;
 	readonly degraded: boolean;
-	/** As in `GateView`. */
+	/** See `GateView.unhealed`. */
 	readonly unhealed: boolean;
 	readonly verdict: Verdict['kind'];
-	/** `refusing` whenever the gate is not open, so also while writers only wait (`switching`). */
+	/** `refusing` whenever the gate is not open, including `switching`. */
 	readonly health: 'healthy' | 'degraded' | 'refusing';
 	readonly reasons: readonly Reason[];
-	/** The verdict on the mounted set, if one could be given. */
+	/** The full verdict on the mounted set, if there is one. */
 	readonly judgement: Verdict | undefined;
 }
 
 /**
- * While a mount is silent for less than this, writers wait instead of being refused: a server that was cut off blocks the client for 7–10
- * s, and then writes go on.
+ * Writers wait this long for an unresponsive mount before they are refused. A partitioned server blocks the client for
+ * 7 to 10 s, after which writes continue.
  */
 export const SILENCE_TOLERATED_MS = 12_000;
 
-/** Total: every combination of facts has an answer, and every doubt closes the gate (P3). */
+/** Decides the gate's state. Handles every combination of inputs, and closes the gate when in doubt (P3). */
 export const decide = (facts: Facts): Decision => {
 	if (facts.stopping) return closed('refusing', 'unknown', [reasonFor.stopping()]);
 	if (facts.blocking.length > 0)
@@ -100,7 +103,7 @@ const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision
 	const down = mounted.servers
 		.filter(server => !up.has(server.uuid))
 		.map(server => reasonFor.serverDown(server, facts.bricksDown.get(server.uuid)));
-	// The repair reports split brain itself, with the number of files.
+	// The split-brain resolver reports its own reason, with the number of files.
 	const named = facts.problems.some(({code}) => code === 'split-brain');
 	const heals = healReasons(facts.heals).filter(({code}) => !(named && code === 'split-brain'));
 	const untrusted = facts.hints.filter(({code}) => code === 'peer-untrusted');
@@ -108,7 +111,9 @@ const decideSeen = (facts: Facts, look: Extract<Look, {kind: 'seen'}>): Decision
 	return open(facts, reasons, judgement, down.length > 0 || healReasons(facts.heals).length > 0);
 };
 
-/** `switching` instead of `refusing` while a change under way explains the closed gate: then writers wait for its end. */
+/**
+ * Uses `switching` instead of `refusing` if a change of the server set explains the closed gate, so that writers wait.
+ */
 const closedOrSwitching = (
 	facts: Facts,
 	verdict: Verdict['kind'],
@@ -144,7 +149,7 @@ const healReasons = (heals: Heals | undefined): readonly Reason[] => {
 	const reasons: Reason[] = [];
 	if (heals.splitBrain > 0) reasons.push(reasonFor.splitBrain(heals.splitBrain));
 	if (heals.pending > 0) reasons.push(reasonFor.healsPending(heals.pending));
-	// The count began before all servers were up, so it says nothing about the last one.
+	// The count began before all servers were up, so it is incomplete.
 	return reasons.length === 0 && heals.unreachable > 0 ? [reasonFor.healsUnknown()] : reasons;
 };
 
@@ -166,7 +171,7 @@ const open = (
 	};
 };
 
-/** The reasons that servers report for their bricks being down. They help more than "start hekafsd there". */
+/** Passes on the servers' own reasons for a stopped brick, which are more useful than the generic advice. */
 const explained = ({bricksDown}: Facts, set: ServerSet, up: ReadonlySet<NodeUuid>): readonly Reason[] =>
 	set.servers
 		.filter(({uuid}) => !up.has(uuid) && bricksDown.has(uuid))

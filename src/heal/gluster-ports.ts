@@ -1,4 +1,7 @@
-/** Implements the ports of heal/ with GlusterFS: volfiles made from server sets, processes from gluster/, I/O through backing/. */
+/**
+ * Implements the controller's mount and brick ports with GlusterFS, using gluster/ for processes and backing/ for file
+ * I/O.
+ */
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -43,38 +46,40 @@ export interface GlusterPortsOptions {
 	readonly logDirectory: string;
 	readonly brickDirectory: string;
 	readonly retiredDirectory: string;
-	/** For the next brick with which this node joins. */
+	/** The port for a new brick, used when this node next joins. */
 	readonly brickPort: number;
-	/** The port by which the others know this node's brick; undefined while it has none. */
+	/** The port recorded for this node's existing brick; undefined without a brick. */
 	readonly joinedPort: () => number | undefined;
-	/** A member's name at this node's glusterd; undefined if glusterd does not know the member. */
+	/** A member's name according to the local glusterd; undefined if glusterd does not know the member. */
 	readonly addressOf: (node: NodeUuid) => string | undefined;
 	readonly keys: KeyStore;
 }
 
 /** The directory that contains the private mounts of all generations. */
 export const generationsDirectory = (runDirectory: string): string => path.join(runDirectory, 'gen');
-/** Where a generation is mounted, and the name of its files in the run directory. */
+/** The mount point of a generation. */
 export const generationDirectory = (runDirectory: string, generation: number): string =>
 	path.join(generationsDirectory(runDirectory), String(generation));
+/** The base name of a generation's files in the run directory. */
 export const generationName = (generation: number): string => `gen-${generation}`;
 
+/** The path of the brick's log file. */
 export const brickLogIn = (logDirectory: string): string => path.join(logDirectory, 'brick.log');
 
-/** A look that takes longer than this counts as silence. */
+/** A probe that takes longer marks the mount as unresponsive. */
 const LOOK_TIMEOUT_MS = 2000;
 const CONNECT_TIMEOUT_MS = 500;
-/** For an answer that undoes a change: neither a lost packet nor a slow name server may. */
+/** Generous, because a failure rolls back a change, which a lost packet or slow DNS must not cause. */
 const CONNECT_LIMIT_MS = 10_000;
-/** A brick that is just being restarted refuses connections for about a second. Writers wait meanwhile. */
+/** A restarting brick refuses connections for about a second. Writers wait meanwhile. */
 const REFUSED_LIMIT_MS = 3000;
 const CONNECT_AGAIN_MS = 200;
 const META_MAX_BYTES = 64 * 1024;
 
 /**
- * Carries out an action that is needed only after the machine was off.
- * @param file remembers the boot in which it was done; it may outlive the power, since `--run` may be on a disk
- * @throws what the action throws, which is then tried again the next time
+ * Runs an action at most once per boot of the machine.
+ * @param file Stores the boot ID of the last run. Its mere existence is not enough, since `--run` may be on a disk.
+ * @throws The error of `action`, which then runs again on the next call.
  */
 export const oncePerBoot = async (file: string, action: () => Promise<void>): Promise<void> => {
 	const boot = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1');
@@ -83,12 +88,16 @@ export const oncePerBoot = async (file: string, action: () => Promise<void>): Pr
 	writeFileSync(file, boot);
 };
 
+/**
+ * Manages the private mounts, the local brick and its self-heal daemon. `MountPort` and `BrickPort` document the
+ * methods.
+ */
 export class GlusterPorts implements Mounts, Bricks {
-	/** Marks of changes under way on this node's brick. */
+	/** The dirty flags on the local brick. */
 	readonly marks = new ChangeMarks();
 	readonly #o: GlusterPortsOptions;
 	#generation = 0;
-	/** The brick's last volfile: the loop compares it with that of the running brick every second. */
+	/** Caches the brick's volfile, which the controller compares with that of the running brick every second. */
 	#volfile: {readonly key: string; readonly text: string} | undefined;
 
 	constructor(options: GlusterPortsOptions) {
@@ -96,13 +105,17 @@ export class GlusterPorts implements Mounts, Bricks {
 	}
 
 	/**
-	 * A server reaches its own brick at 127.0.0.1, without resolving a name. It reaches the others by what glusterd calls them now, and
-	 * uses the recorded address only for a server that glusterd does not know.
+	 * Returns the address at which to reach a server. The local brick is at 127.0.0.1, which needs no name resolution.
+	 * Other servers are reached by glusterd's current name for them, or by the recorded address if glusterd does not
+	 * know them.
 	 */
 	readonly addressOf = ({uuid, address}: Server): string =>
 		uuid === this.#o.self ? '127.0.0.1' : (this.#o.addressOf(uuid) ?? address);
 
-	/** The servers whose bricks accept a connection now. A server whose address leads to another machine is not among them. Never rejects. */
+	/**
+	 * Lists the servers whose bricks accept a connection, excluding addresses that lead to the wrong machine. Never
+	 * rejects.
+	 */
 	readonly reachable = async ({servers}: ServerSet): Promise<ReadonlySet<NodeUuid>> => {
 		const results = await Promise.all(
 			servers.map(async server => this.#canConnect(server, CONNECT_TIMEOUT_MS)),
@@ -116,7 +129,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		return isBrickReachable(endpoint, server.uuid, {credentials, self}, timeoutMs);
 	}
 
-	/** The client volfile of a set as this node uses it; also what `hfs_config volfile` prints. */
+	/** Generates this node's client volfile for a set, which `hfs_config volfile` also prints. */
 	volfile(set: ServerSet): string {
 		return clientVolfile({set, addressOf: this.addressOf, tls: this.tls});
 	}
@@ -134,7 +147,9 @@ export class GlusterPorts implements Mounts, Bricks {
 		return this.#use(set, generation, await mountGeneration(this.#mountOptions(set, generation)));
 	}
 
-	/** The mount that the hekafsd before has left; undefined when it is gone. The next one gets a later number. */
+	/**
+	 * Takes over a mount of the previous hekafsd; returns undefined if it is gone. Later mounts get higher generations.
+	 */
 	async find(set: ServerSet, generation: Generation, isExact: boolean): Promise<GenerationMount | undefined> {
 		this.#generation = Math.max(this.#generation, generation);
 		const mount = await findGeneration(this.#mountOptions(set, generation), isExact);
@@ -164,7 +179,7 @@ export class GlusterPorts implements Mounts, Bricks {
 			if (state === undefined)
 				throw new HekafsError(
 					'HEKAFS_MOUNT_LOST',
-					`${mount.directory} does not show the state of its servers`,
+					`cannot read the connection state of the servers from ${mount.directory}`,
 				);
 			return new Set(
 				set.servers
@@ -209,16 +224,16 @@ export class GlusterPorts implements Mounts, Bricks {
 		await startBrick({
 			...this.#brick(set, directory),
 			whileStopped: async () => {
-				// glusterfsd refuses any other directory, and says why. Its content is not ours.
+				// glusterfsd rejects any other directory with a clear error, and HekaFS must not modify its content.
 				if (checkBrick(directory, set.filesystemId).kind !== 'ok') return;
-				// Before marks are taken away, which makes their directories the last ones that were changed.
+				// Must precede clearing the dirty flags, which would make those directories the most recently changed ones.
 				await oncePerBoot(path.join(this.#o.runDirectory, 'looked-through'), async () =>
 					this.marks.noteRecent(directory),
 				);
 				for (const {uuid} of set.servers) await restoreIndex(directory, clientName(uuid));
 				await this.marks.takeAll(directory);
 				await makeSynchronous(directory);
-				// The brick may work even while the disk is still full; heals that don't end cause another attempt.
+				// The brick may work even if the disk is still full. Heals that do not finish trigger another attempt.
 				await mendHalfMade(directory, 0).catch(() => undefined);
 			},
 		});
@@ -283,7 +298,7 @@ export class GlusterPorts implements Mounts, Bricks {
 		}
 	}
 
-	// oxlint-disable-next-line typescript/require-await -- of a port whose other side may be far
+	// oxlint-disable-next-line typescript/require-await -- the port's interface is asynchronous
 	async isMarked(directory: string, joining: NodeUuid): Promise<boolean> {
 		return isMarked(directory, clientName(joining));
 	}
@@ -302,18 +317,18 @@ export class GlusterPorts implements Mounts, Bricks {
 
 	async countHeals(set: ServerSet, wanted?: ReadonlySet<NodeUuid>, under: ServerSet = set): Promise<Heals> {
 		const reachable = await this.reachable(set);
-		// A single copy can't be healed. Its index may hold marks of clients that died during a write, but a second server is filled from
-		// it all the same.
+		// A single replica has nothing to heal. Its index may list writes of clients that died, but a second server can
+		// still be filled from it.
 		if (set.servers.length === 1) return {pending: 0, splitBrain: 0, unreachable: 1 - reachable.size};
 		const only = new Set([...reachable].filter(uuid => wanted?.has(uuid) ?? true));
 		if (only.size === 0)
-			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no brick can be asked for its heals');
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'cannot count pending heals: no brick is reachable');
 		const {pending, splitBrain, bricks} = await countHeals({
 			volfile: countingVolfile({set, under, addressOf: this.addressOf, only, tls: this.tls}),
 			tmpDirectory: this.#o.runDirectory,
 		});
 		if (pending === null || splitBrain === null)
-			throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'no brick could count its heals');
+			throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'cannot count pending heals: no brick returned a count');
 		const connected = bricks.filter(brick => brick.connected).length;
 		return {pending, splitBrain, unreachable: (wanted?.size ?? set.servers.length) - connected};
 	}

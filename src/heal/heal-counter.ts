@@ -1,30 +1,30 @@
 /**
- * Keeps the count of pending heals. Each count costs a process, and a write under way counts as pending for a moment. So heals are counted
- * right after an event until two counts in a row find nothing, and rarely otherwise. Counting locks each pending entry, as healing does,
- * and holds the healing up.
+ * Maintains the count of pending heals. A count costs a process and slows healing, because it locks each pending
+ * entry. A write in progress also shows as pending for a moment. So heals are counted right after an event, until two
+ * consecutive counts are zero, and rarely otherwise.
  */
 import {type ServerSet} from '../membership/server-set.ts';
 import {type Heals} from './ports.ts';
 
-/** Interval while something is pending. The self-heal daemon sweeps as often. */
+/** Minimum interval while heals are pending. The self-heal daemon sweeps as often. */
 const BUSY_INTERVAL_MS = 1000;
-/** The rest between two counts that find nothing: there is no healing to hold up. */
+/** Interval between two counts of zero, when there is no healing to slow down. */
 const CONFIRMING_MS = 250;
-/** Interval while nothing has happened. */
+/** Interval in the steady state. */
 const QUIET_INTERVAL_MS = 30_000;
-/** Counting takes at most one part in this many of the time. */
+/** Counting takes at most 1/N of the time. */
 const COUNTING_SHARE = 4;
-/** The longest rest between two counts while something is pending. */
+/** Maximum interval while heals are pending. */
 const LONGEST_REST_MS = 5000;
-/** How long an entry may count as pending that needs no heal: a write under way, or what a retired server was blamed for. */
+/** How long an entry that needs no heal can show as pending: a write in progress, or blame for a retired server. */
 const PASSING_MS = 10_000;
-/** Consecutive counts that must agree before the answer changes between "nothing" and "something" without an event. */
+/** Consecutive counts that must agree before the result flips between zero and non-zero without an event. */
 const AGREEING_COUNTS = 2;
 
 /**
- * How long to rest after a count.
- * @param tookMs how long the count took
- * @param clean whether it has found nothing
+ * Returns the delay in milliseconds before the next count.
+ * @param tookMs Duration of the last count.
+ * @param clean Whether the last count found nothing.
  */
 export const restAfterCount = (tookMs: number, clean: boolean): number =>
 	clean
@@ -32,30 +32,31 @@ export const restAfterCount = (tookMs: number, clean: boolean): number =>
 		: Math.max(BUSY_INTERVAL_MS, Math.min(LONGEST_REST_MS, tookMs * (COUNTING_SHARE - 1)));
 
 /**
- * Mends faults that no server is blamed for.
- * @returns how many
+ * Repairs faults for which no server is blamed.
+ * @returns The number of faults, which are reported as pending heals.
  */
 export type Mend = (set: ServerSet) => Promise<number>;
 
 export const NO_HEALS: Heals = {pending: 0, splitBrain: 0, unreachable: 0};
 
-/** Whether nothing is pending, and all servers have been asked. */
+/** Whether nothing is pending or in split brain, and all bricks were reachable. */
 export const isClean = ({pending, splitBrain, unreachable}: Heals): boolean =>
 	pending === 0 && splitBrain === 0 && unreachable === 0;
 
+/** Schedules heal counts and debounces their results. */
 export class HealCounter {
-	/** The last count that began after the last disturbance. */
+	/** The last count that began after the last invalidation. */
 	#last: Heals | undefined;
-	/** When the count of `#last` began. */
+	/** When that count began. */
 	#lastBeganAtMs = 0;
 	#nextAtMs = 0;
-	/** The rest after the last count while a server is away. */
+	/** The current backoff while a server is unreachable. */
 	#awayRestMs = 0;
 	#zeros = 0;
 	#nonZeros = 0;
 	#running = false;
 	#disturbances = 0;
-	/** The result that readers see: undefined until it is known. */
+	/** The debounced result; undefined while unknown. */
 	#settled: Heals | undefined;
 	readonly #mend: Mend;
 
@@ -64,8 +65,8 @@ export class HealCounter {
 	}
 
 	/**
-	 * Forgets the counts, and drops the one under way: a server went down or came up, or another set is in use. Readers see pending entries
-	 * until there is a new result.
+	 * Discards all counts, including a running one, because a server went down or came up or the set changed. A non-zero
+	 * result stays visible until there is a new one.
 	 */
 	disturb(): void {
 		this.#disturbances++;
@@ -77,12 +78,12 @@ export class HealCounter {
 		if (this.#settled !== undefined && this.#settled.pending === 0) this.#settled = undefined;
 	}
 
-	/** Takes over what another hekafsd of this node has counted just now. */
+	/** Restores the result that the previous hekafsd obtained just before it exited. */
 	know(heals: Heals): void {
 		this.#settled = heals;
 	}
 
-	/** Takes the config servers' word that nothing is pending, in place of two counts. */
+	/** Accepts the config servers' reports that nothing is pending, instead of counting twice. */
 	believeClean(nowMs: number): void {
 		this.#settled = NO_HEALS;
 		this.#zeros = AGREEING_COUNTS;
@@ -90,20 +91,20 @@ export class HealCounter {
 		this.#nextAtMs = nowMs + QUIET_INTERVAL_MS;
 	}
 
-	/** Counts soon, because of a sign of pending heals; the last result holds until then. */
+	/** Makes the next count due now. The last result stays valid until then. */
 	hasten(): void {
 		this.#nextAtMs = 0;
 	}
 
-	/** Undefined while it is not known. */
+	/** The debounced result; undefined while unknown. */
 	get heals(): Heals | undefined {
 		return this.#settled;
 	}
 
 	/**
-	 * Whether the result can be relied on. Pending entries are believed only from a count that began after they had time to pass: on a
-	 * busy machine the last count may be many seconds old.
-	 * @param sinceMs when the caller began to wait
+	 * Whether the result is reliable. Pending entries are trusted only from a count that began after transient ones had
+	 * time to clear, since on a busy machine the last count may be many seconds old.
+	 * @param sinceMs When the caller began to wait.
 	 */
 	isKnown(sinceMs: number): boolean {
 		const heals = this.#settled;
@@ -113,14 +114,14 @@ export class HealCounter {
 		return heals.splitBrain > 0 || heals.unreachable > 0 || this.#lastBeganAtMs - sinceMs >= PASSING_MS;
 	}
 
-	/** Whether nothing was pending, and nothing has happened since: the next count is only a routine one. */
+	/** Whether nothing was pending and no event has occurred since, so that the next count is routine. */
 	get isAtRest(): boolean {
 		return this.#nextAtMs > 0 && this.#zeros > 0 && this.#settled !== undefined && isClean(this.#settled);
 	}
 
 	/**
-	 * Counts when it is time to; never rejects.
-	 * @returns whether the result has changed
+	 * Runs a count if one is due. Never rejects.
+	 * @returns Whether the result changed.
 	 */
 	async turn(now: () => number, set: ServerSet, count: (set: ServerSet) => Promise<Heals>): Promise<boolean> {
 		const startMs = now();
@@ -132,7 +133,7 @@ export class HealCounter {
 			const heals = isClean(counted) ? {...counted, pending: await this.#mend(set)} : counted;
 			return disturbances === this.#disturbances && this.#take(heals, now(), now() - startMs);
 		} catch {
-			// "Unknown" is a result, too: it keeps `healthy` away.
+			// An unknown count must remove the `healthy` sentinel too.
 			this.#nextAtMs = now() + BUSY_INTERVAL_MS;
 			const known = this.#settled !== undefined;
 			this.#settled = undefined;
@@ -142,7 +143,9 @@ export class HealCounter {
 		}
 	}
 
-	/** Whether a server merely failed to answer in time, as on a busy machine. A server that went down would have called `disturb`. */
+	/**
+	 * Whether a server merely timed out, as on a busy machine. A server that went down would have caused `invalidate`.
+	 */
 	#isOnlyLate({pending, splitBrain}: Heals): boolean {
 		return pending === 0 && splitBrain === 0 && this.#settled !== undefined && isClean(this.#settled);
 	}
@@ -156,7 +159,7 @@ export class HealCounter {
 		const settle = clean
 			? this.#zeros >= AGREEING_COUNTS || this.#settled?.pending === 0
 			: this.#nonZeros >= AGREEING_COUNTS && !this.#isOnlyLate(heals);
-		// An absent server can't be healed before it returns, and its return starts a new count.
+		// An unreachable server cannot be healed until it returns, and its return triggers a new count.
 		const restMs = restAfterCount(tookMs, clean);
 		this.#awayRestMs =
 			heals.unreachable > 0 ? Math.min(QUIET_INTERVAL_MS, Math.max(restMs, 2 * this.#awayRestMs)) : 0;

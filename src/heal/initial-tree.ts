@@ -1,15 +1,15 @@
 /**
- * The tree with which `hfs_config init` fills an empty filesystem, as HekaFS' scripts use it: one file for each setting, one directory for
- * each setting that can have several values. Pure.
+ * The tree with which `hfs_config init` fills an empty filesystem, in the layout that HekaFS' scripts use: a file per
+ * setting, and a directory per multi-valued setting. Pure.
  */
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
 import {type Member} from '../membership/report.ts';
 import {type Server} from '../membership/server-set.ts';
 
 interface Placed {
-	/** Relative, `/` between names. A directory comes before what is in it. */
+	/** Relative to the root, separated by `/`. */
 	readonly path: string;
-	/** 0 unless given. */
+	/** Default: 0. */
 	readonly uid?: number;
 	readonly gid?: number;
 }
@@ -23,7 +23,7 @@ export interface InitialTreeOptions {
 	/** Undefined for a local directory. */
 	readonly filesystemId: FilesystemId | undefined;
 	readonly servers: readonly Server[];
-	/** The nodes of the cluster, including this one if it is no server. */
+	/** The nodes of the cluster, including this one if it is not a server. */
 	readonly members: ReadonlyArray<Pick<Member, 'uuid' | 'addresses'>>;
 }
 
@@ -53,7 +53,7 @@ const file = (path: string, content: string, mode = 0o644): InitialFile => ({
 	content,
 });
 
-/** The addresses of each node, servers' first; sorted by UUID. */
+/** Collects the addresses of each node, with a server's recorded address first. Sorted by UUID. */
 const nodesOf = ({
 	servers,
 	members,
@@ -72,7 +72,10 @@ const nodesOf = ({
 		.sort(([a], [b]) => (a < b ? -1 : 1));
 };
 
-/** All entries, each directory before its content. Addresses were checked when they were learnt, so they are valid file names. */
+/**
+ * Lists all entries, each directory before its content. Addresses were validated on input, so they are safe as file
+ * names.
+ */
 export const initialTree = (options: InitialTreeOptions): readonly InitialFile[] => [
 	file('README', README),
 	file('format', `${TREE_FORMAT}\n`),

@@ -1,7 +1,7 @@
 /**
- * `hfs_config init`: fills an empty config filesystem with a tree, all or nothing. The tree is built in a staging directory. Its top-level
- * entries are then moved into place, never over anything, under the cluster's lock, so that of two nodes exactly one succeeds. The intent
- * file lets a publication that was cut off be completed.
+ * `hfs_config init`: fills an empty config filesystem with a tree, all or nothing. The tree is built in a staging
+ * directory, and its top-level entries are then moved into place without overwriting. This runs under the cluster
+ * lock, so exactly one of two nodes succeeds. An intent file allows an interrupted run to be completed.
  */
 import {errnoOf, requireMissing} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
@@ -12,7 +12,7 @@ import {MACHINERY, type Store} from './metadata.ts';
 
 const topOf = (path: string): string => path.split('/', 1)[0]!;
 
-/** Entries of the root that are not ours. */
+/** Lists the root without the internal metadata. */
 const contentOf = async (store: Store): Promise<readonly string[]> =>
 	((await store.listAgain('')) ?? []).filter(name => name !== MACHINERY.directory);
 
@@ -29,13 +29,13 @@ const build = async (store: Store, base: string, tree: readonly InitialFile[]): 
 	}
 };
 
-/** The first of some names, for a sentence. */
+/** Lists the first five names for a message. */
 const some = (names: readonly string[]): string =>
 	`${names.toSorted().slice(0, 5).join(', ')}${names.length > 5 ? ', …' : ''}`;
 
 /**
- * Moves what is still in the staging directory into the root, never over anything.
- * @throws HekafsError HEKAFS_POPULATED when something else has one of the names; ours waits in the staging directory
+ * Moves the remaining staged entries into the root, without overwriting.
+ * @throws HekafsError HEKAFS_POPULATED if a name is taken. The conflicting entry stays in the staging directory.
  */
 const publish = async (store: Store, base: string): Promise<void> => {
 	const taken: string[] = [];
@@ -44,17 +44,17 @@ const publish = async (store: Store, base: string): Promise<void> => {
 	if (taken.length > 0)
 		throw new HekafsError(
 			'HEKAFS_POPULATED',
-			`init was cut off, and others have made ${some(taken)} meanwhile; that stays as it is`,
+			`cannot complete the interrupted init: ${some(taken)} had been created meanwhile`,
 			{
 				remedy:
-					'Move it away, run `hfs_config init` again, which goes on with what is missing, and move it back.',
+					'Move the conflicting entries away, run `hfs_config init` again to add what is missing, then move them back.',
 			},
 		);
 	await store.remove(MACHINERY.staging, {recursive: true});
 	await store.remove(MACHINERY.init);
 };
 
-/** Removes a tree of any size: each name is a call of its own, since one for all of them would miss its deadline. */
+/** Removes a tree with one call per entry, because a single recursive call on a large tree would miss its deadline. */
 const removeTree = async (store: Store, path: string): Promise<void> => {
 	try {
 		await store.remove(path);
@@ -65,7 +65,7 @@ const removeTree = async (store: Store, path: string): Promise<void> => {
 	}
 };
 
-/** @returns whether a publication that was cut off has been completed */
+/** Completes or cleans up an interrupted init. Returns true if it completed one. */
 const finishInterrupted = async (store: Store): Promise<boolean> => {
 	const base = (await store.readAgain(MACHINERY.init, 256))?.toString('latin1').trim();
 	if (base?.startsWith(`${MACHINERY.staging}/`) === true) {
@@ -73,23 +73,23 @@ const finishInterrupted = async (store: Store): Promise<boolean> => {
 		return true;
 	}
 	if (base === undefined) await requireMissing(store, MACHINERY.init);
-	// This node has the lock, so no other node builds there.
+	// This node holds the lock, so no other node is using the staging directory.
 	await removeTree(store, MACHINERY.staging);
 	return false;
 };
 
 /**
  * Publishes `tree` in an empty filesystem.
- * @param id makes the staging directory's name unique
- * @returns how many top-level entries there are now
- * @throws HekafsError HEKAFS_POPULATED when there is content, HEKAFS_BUSY when another node holds the lock
+ * @param id Makes the name of the staging directory unique.
+ * @returns The number of top-level entries.
+ * @throws HekafsError HEKAFS_POPULATED if the filesystem has content; HEKAFS_BUSY if another node holds the lock.
  */
 export const initialise = async (store: Store, tree: readonly InitialFile[], id: string): Promise<number> => {
-	// It exists since the filesystem was founded; a local directory has none yet.
+	// Bootstrap creates this directory, but a local backend has no bootstrap.
 	await store.mkdir(MACHINERY.directory, 0o700);
 	if (!(await store.tryLock(MACHINERY.lock))) {
 		throw new HekafsError('HEKAFS_BUSY', 'another node is initialising or changing the config filesystem', {
-			remedy: 'Wait for it, then look with: hfs_config status',
+			remedy: 'Wait for it to finish, then check `hfs_config status`.',
 		});
 	}
 	try {
@@ -98,10 +98,10 @@ export const initialise = async (store: Store, tree: readonly InitialFile[], id:
 		if (content.length > 0) {
 			throw new HekafsError(
 				'HEKAFS_POPULATED',
-				`the config filesystem is populated already (it has ${some(content)})${finished ? '; an init that was cut off before is complete now' : ''}`,
+				`the config filesystem is already populated (it has ${some(content)})${finished ? '; an interrupted init has now been completed' : ''}`,
 				{
 					remedy:
-						'init is for an empty filesystem. Copy what you need into it with ordinary tools, or remove its content first.',
+						'init needs an empty filesystem. Copy your files in with ordinary tools, or remove the existing content first.',
 				},
 			);
 		}
@@ -109,7 +109,7 @@ export const initialise = async (store: Store, tree: readonly InitialFile[], id:
 		await build(store, base, tree);
 		await store.writeAtomic(MACHINERY.init, `${base}\n`, 0o600);
 		await publish(store, base).catch(async (error: unknown) => {
-			// Nothing is published yet, so the next attempt may begin anew.
+			// Nothing was published, so the next attempt can start from scratch.
 			if ((await contentOf(store)).length === 0) await store.remove(MACHINERY.init);
 			throw error;
 		});
@@ -123,8 +123,9 @@ export const initialise = async (store: Store, tree: readonly InitialFile[], id:
 const INITIAL_MAX_BYTES = 64 * 1024;
 
 /**
- * Whether there is nothing but what `initialTree` makes, or part of it: no setting has been made. The nodes' names and addresses are taken
- * as they are found.
+ * Whether the filesystem holds only the initial tree or a part of it, meaning that no setting was made. Any node names
+ * and addresses are accepted.
+ * @throws The errors of the mount.
  */
 export const holdsInitialTreeOnly = async (
 	store: Pick<Store, 'listAgain' | 'readAgain'>,
@@ -152,7 +153,7 @@ export const holdsInitialTreeOnly = async (
 		}
 		return true;
 	} catch (error) {
-		// Too long, a directory, or a symbolic link: not ours.
+		// Too long, a directory, or a symbolic link: not part of the initial tree.
 		if (['EFBIG', 'EINVAL', 'ELOOP'].includes(errnoOf(error) ?? '')) return false;
 		throw error;
 	}

@@ -1,4 +1,6 @@
-/** This node's brick: the name that it exports, and its starts and stops. The state file is written first, then the brick follows it. */
+/**
+ * Starts and stops this node's brick. The state file is always written first, and the brick is then made to match it.
+ */
 import {describeError, errorCodeOf, HekafsError, inOneLine} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -10,9 +12,11 @@ import {type Answer} from '../membership/vote.ts';
 import {type Node} from './controller-state.ts';
 
 /**
- * Takes part in a change: records it and stops the brick. For a join, the stopped brick then drops its blame for the joining server, in the
- * same turn: the loop may start the brick in the next one. That is left out if the request comes a second time, and the new brick was marked
- * in between. Before another server is retired, the brick saves its pending heals.
+ * Handles `prepare`: records the change and stops the brick. Before another server is retired, the brick saves its
+ * pending heals. Before a join, it drops its old blame for the joining server; this happens under the same hold of the
+ * brick lock, since the controller may restart the brick right afterwards. A repeated request does not drop the blame
+ * if the new brick was marked in between.
+ * @returns This server's vote. Unless it is `yes`, the brick is untouched.
  */
 export const prepare = async (node: Node, change: SetChange): Promise<Answer> => {
 	const recorded = node.state?.pending?.change.to;
@@ -24,21 +28,24 @@ export const prepare = async (node: Node, change: SetChange): Promise<Answer> =>
 		const {bricks} = node.ports;
 		const directory = node.state?.brick?.directory;
 		if (directory === undefined || change.subject === node.self) return;
-		// Undone before the brick's turn came. The brick goes on taking writes, so a saved index would be out of date.
+		// Rolled back while waiting for the lock. The brick still takes writes, so a saved index would be stale.
 		if (!exportsNow(node, change.to)) return;
 		if (change.kind !== 'join') return bricks.saveIndex(directory, change.subject);
 		if (await bricks.running(change.to, directory)) return;
-		// Old blame can look like the mark of a new brick.
+		// Old blame is indistinguishable from the mark of a new brick.
 		if (isRepeated && (await bricks.isMarked(directory, change.subject))) return;
 		await bricks.forget(directory, change.subject);
 	});
 	return answer;
 };
 
-/** Stops a brick that exports another set than the state file says: after that, no client of another set is served here (P1). */
+/**
+ * Stops the brick if it exports a different set than the state file says, so that it serves no client of that set
+ * (P1).
+ */
 export const fence = async (node: Node): Promise<void> => node.withBrick(async () => stopOther(node));
 
-/** Stops the brick and its self-heal daemon, unless the brick exports what the state file says. To be called within `Node.withBrick`. */
+/** Stops the brick and its self-heal daemon, unless the brick matches the state file. Requires the brick lock. */
 const stopOther = async (node: Node): Promise<void> => {
 	const {bricks} = node.ports;
 	const set = exportedSet(node.state, node.self);
@@ -49,32 +56,34 @@ const stopOther = async (node: Node): Promise<void> => {
 };
 
 /**
- * Starts this node's brick for a change in which it takes part.
- * @throws HekafsError HEKAFS_BUSY when it is not to export the new set
+ * Starts the brick under the new set's name, for a change that this node has recorded.
+ * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile.
  */
 export const startChanged = async (node: Node, to: ServerSet): Promise<void> => {
 	if (!(await startBrick(node, to))) throw noBrick();
 };
 
-/** Whether this node's brick runs, or is stopped, as the state file says. */
+/** Whether the brick is running as the state file requires. True if no brick should run. */
 export const isBrickAsItOught = async (node: Node): Promise<boolean> => {
 	const directory = node.state?.brick?.directory;
 	const exported = exportedSet(node.state, node.self);
 	if (directory === undefined || exported === undefined || node.keepsBrickStopped) return true;
-	// After a partial start (the brick runs, its self-heal daemon does not) the start is repeated.
+	// Repeat a partial start, after which the brick runs but its self-heal daemon does not.
 	return !node.problems.has('brick') && node.ports.bricks.running(exported, directory);
 };
 
-/** This node, if it is a config server whose brick runs or will be started at the next turn, but not if its brick can't be started. */
+/** Returns this node's UUID if its brick is running or will be started in the next tick, otherwise undefined. */
 export const ownServer = (node: Node): NodeUuid | undefined =>
 	exportedSet(node.state, node.self) === undefined || node.keepsBrickStopped || node.problems.has('brick')
 		? undefined
 		: node.self;
 
 /**
- * Starts a self-heal daemon for the servers of the old set, behind the fence. The change may be undone before the brick's turn has come:
- * such a daemon would replace that of the set in use, and reach no brick.
- * @param isDead whether the change retires a dead server. A daemon that knew it would heal nothing (ADR-0085)
+ * Starts a self-heal daemon for the servers of the old set, behind the fence.
+ * @param isDead Whether the change retires a dead server. A daemon configured with that server would heal nothing
+ *   (ADR-0085).
+ * @throws HekafsError HEKAFS_BUSY if the change was rolled back meanwhile. The daemon would then replace that of the
+ *   current set and reach no brick.
  */
 export const startHealingFenced = async (
 	node: Node,
@@ -86,25 +95,43 @@ export const startHealingFenced = async (
 		await node.ports.bricks.startSelfHeal(isDead ? to : from, to);
 	});
 
-/** On a very busy machine the node that makes a change can answer so late that the others take it for dead, and undo the change. */
+/**
+ * The error for a late request. On a very busy machine, the servers may consider the coordinator dead and roll its
+ * change back.
+ */
 export const noBrick = (): HekafsError =>
-	new HekafsError('HEKAFS_BUSY', 'the change was undone meanwhile: this node has no brick for the new set', {
-		remedy: 'Try again.',
-	});
+	new HekafsError(
+		'HEKAFS_BUSY',
+		'the change was rolled back meanwhile: this node has no brick for the new set',
+		{
+			remedy: 'Try again.',
+		},
+	);
 
-/** Stops the brick and the self-heal daemon, if they run. @throws HekafsError HEKAFS_TIMEOUT */
+/**
+ * Stops the brick and the self-heal daemon, if they are running.
+ * @throws HekafsError HEKAFS_TIMEOUT if one does not exit.
+ */
 export const stopServing = async (node: Node): Promise<void> =>
 	node.withBrick(async () => {
 		await node.ports.bricks.stopSelfHeal();
 		await node.ports.bricks.stop();
 	});
 
-/** Starts the brick and the self-heal daemon of the set. */
+/**
+ * Starts the brick and the self-heal daemon, if this node should export `set`.
+ * @throws HekafsError if either fails to start.
+ */
 export const startServing = async (node: Node, set: ServerSet): Promise<void> => {
 	if (await startBrick(node, set)) await startSelfHeal(node, set);
 };
 
-/** Starts this node's brick if it is to export `set`. Reads the state only when it is the brick's turn: it may have changed. */
+/**
+ * Starts the brick if it should export `set`. The state is read under the brick lock, because it may change while
+ * waiting.
+ * @returns False if the brick should not export `set`.
+ * @throws HekafsError if the brick fails to start.
+ */
 export const startBrick = async (node: Node, set: ServerSet): Promise<boolean> =>
 	node.withBrick(async () => {
 		const directory = node.state?.brick?.directory;
@@ -115,21 +142,26 @@ export const startBrick = async (node: Node, set: ServerSet): Promise<boolean> =
 		return true;
 	});
 
-/** Waits for the brick's turn, too: of two starts at once, one would fail because of the other's pid file. */
+/**
+ * Starts the self-heal daemon if the brick exports `set`. Takes the brick lock, since concurrent starts collide on the
+ * pid file.
+ */
 export const startSelfHeal = async (node: Node, set: ServerSet): Promise<void> =>
 	node.withBrick(async () => {
 		if (exportsNow(node, set)) await node.ports.bricks.startSelfHeal(set);
 	});
 
+/** Whether the state file says that the brick should export `set`. */
 export const exportsNow = (node: Node, set: ServerSet): boolean => {
 	const exported = exportedSet(node.state, node.self);
 	return exported !== undefined && sameSet(exported, set);
 };
 
 /**
- * The set whose name this node's brick exports: that of a recorded change, else the one in use. A leaving server exports the new name, too,
- * until the change is over: what only it has is healed to the others, and no client of the new set uses it. Undefined when this node has no
- * brick, or is not in the set in use.
+ * Returns the set whose name the brick should export: the target of a pending change, otherwise the current set. A
+ * leaving server exports the new name too until the change ends, so that its data can be healed to the others; no
+ * client of the new set uses it.
+ * @returns Undefined if this node has no brick, or is not in the current set.
  */
 export const exportedSet = (state: NodeState | undefined, self: Node['self']): ServerSet | undefined => {
 	if (state?.brick == null) return undefined;
@@ -137,17 +169,17 @@ export const exportedSet = (state: NodeState | undefined, self: Node['self']): S
 	return hasServer(state.set, self) ? state.set : undefined;
 };
 
-/** Why this node's brick does not run, as `reason` shows it. */
+/** Converts a failed start of the brick into a `brick-down` reason. */
 export const brickProblem = (error: unknown): Reason =>
 	errorCodeOf(error) === 'HEKAFS_BRICK_LOST' && error instanceof Error
 		? reasonFor.brickLost(error.message)
 		: reasonFor.brickDown(inOneLine(error));
 
 /**
- * Stops the brick and moves its directory aside (P7). A directory that can't be moved, for example because its disk is read-only, stays
- * where it is: the node must not be kept from the filesystem by that. It is not served again, since the caller takes it out of the state
- * file, and each new brick gets a new, empty directory.
- * @returns where it is kept; undefined when nothing is left of it
+ * Stops the brick and archives its directory (P7). If the move fails, for example on a read-only disk, the directory
+ * stays in place, because this must not keep the node from using the filesystem. It is never served again: the caller
+ * removes it from the state file, and each new brick gets a new directory.
+ * @returns The directory's location; undefined if it does not exist.
  */
 export const dropBrick = async (node: Node, directory: string): Promise<string | undefined> =>
 	node.withBrick(async () => {
@@ -157,11 +189,14 @@ export const dropBrick = async (node: Node, directory: string): Promise<string |
 		await bricks.stop();
 		node.problems.delete('brick');
 		return bricks.setAside(directory).catch((error: unknown) => {
-			node.ports.log(`the brick stays in ${directory}: ${describeError(error)}`);
+			node.ports.log(`cannot archive the brick, so it stays in ${directory}: ${describeError(error)}`);
 			return directory;
 		});
 	});
 
-/** Tells the admin where a dropped brick is. @param kept as `dropBrick` returns it */
+/**
+ * Describes for the admin where an archived brick is.
+ * @param location The result of `archiveBrick`.
+ */
 export const whereKept = (kept: string | undefined): string =>
-	kept === undefined ? 'nothing is left of the brick' : `the brick is kept in ${kept}`;
+	kept === undefined ? 'the brick directory no longer exists' : `the brick is kept in ${kept}`;

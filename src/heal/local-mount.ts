@@ -1,4 +1,4 @@
-/** `--backend local:DIR`: a directory in the place of a private mount. */
+/** Implements `--backend local:DIR`, where a local directory replaces the private mount. */
 import {statSync} from 'node:fs';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {HekafsError} from '../errors.ts';
@@ -6,7 +6,7 @@ import {type Generation} from '../membership/ids.ts';
 import {type GenerationMount} from './ports.ts';
 import {backingStore} from './metadata.ts';
 
-/** It has no servers, so there is nothing to agree on. Its calls are quick, so one backing serves all users. */
+/** A mount without servers, and so without a set to verify. Its calls are fast, so all consumers share one backing. */
 export class LocalMount implements GenerationMount {
 	readonly generation = 1 as Generation;
 	readonly set = undefined;
@@ -15,11 +15,11 @@ export class LocalMount implements GenerationMount {
 	readonly looking: GenerationMount['looking'];
 	readonly store: GenerationMount['store'];
 
-	/** @throws HekafsError HEKAFS_MOUNT_FAILED when there is no such directory */
+	/** @throws HekafsError HEKAFS_MOUNT_FAILED if the directory does not exist. */
 	constructor(directory: string) {
 		if (statSync(directory, {throwIfNoEntry: false})?.isDirectory() !== true) {
 			throw new HekafsError('HEKAFS_MOUNT_FAILED', `${directory} is not a directory`, {
-				remedy: 'Make it, or name another one with --backend local:DIR.',
+				remedy: 'Create it, or choose another directory with --backend local:DIR.',
 			});
 		}
 		this.path = directory;

@@ -1,4 +1,7 @@
-/** The backing filesystem for heal/: a directory whose operations all have deadlines, and its markers, record and change intent. */
+/**
+ * Reads and writes the internal metadata in the volume: markers, set record and change intent. Every call has a
+ * deadline.
+ */
 import {type Backing, type Directory, directoryOf, requireMissing} from '../backing/backing.ts';
 import {type ChangeIntent, formatChange, parseChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -14,7 +17,7 @@ import {
 } from '../membership/marker.ts';
 import {type ServerSet} from '../membership/server-set.ts';
 
-/** The calls that heal/ makes in a mount. */
+/** The file operations that heal/ performs in a mount. */
 export type Store = Pick<
 	Directory,
 	| 'chown'
@@ -31,33 +34,39 @@ export type Store = Pick<
 	| 'writeExclusive'
 >;
 
-/** The machinery's own files, below the root of the backing filesystem; the overlay hides them (docs/FORMATS.md). */
+/**
+ * Paths of the internal metadata, relative to the root of the backing filesystem. The overlay hides them
+ * (docs/FORMATS.md).
+ */
 export const MACHINERY = {
 	directory: '.hekafs',
 	markers: '.hekafs/markers',
 	record: '.hekafs/set',
 	lock: '.hekafs/lock',
 	change: '.hekafs/change',
-	/** Exists while nodes follow a change of the set and take their locks over: see src/overlay/locks/grace-period.ts. */
+	/**
+	 * Exists while nodes reclaim their locks after a change of the server set; see src/overlay/locks/grace-period.ts.
+	 */
 	keepLocks: '.hekafs/keep-locks',
 	staging: '.hekafs/staging',
 	init: '.hekafs/init',
 	quarantine: '.hekafs/quarantine',
 } as const;
 
-/** For small reads and listings, for which the loop waits (I8). */
+/** For small reads and listings, which block the controller (I8). */
 const LOOK_TIMEOUT_MS = 2000;
 /** For durable changes: several round trips and fsyncs on every server. */
 const CHANGE_TIMEOUT_MS = 10_000;
 
 const LOOKS: ReadonlySet<string> = new Set<keyof Store>(['filesAgain', 'listAgain', 'readAgain']);
 
+/** Wraps a backing so that reads get the probe deadline and writes a longer one. */
 export const backingStore = (backing: Backing): Store =>
 	directoryOf(backing, name => (LOOKS.has(name) ? LOOK_TIMEOUT_MS : CHANGE_TIMEOUT_MS));
 
-/** None of these files gets this long. A longer one is not ours, and fails to parse. */
+/** No valid metadata file is this long. */
 const MAX_BYTES = 64 * 1024;
-/** More markers than this are not read: the directory was filled by something else. */
+/** At most this many markers are read. More would mean that something else filled the directory. */
 const MAX_MARKERS = 64;
 
 export interface StoredSet {
@@ -65,7 +74,7 @@ export interface StoredSet {
 	readonly markers: readonly MarkerRead[];
 }
 
-/** Parses a file only when its content has changed: the loop reads the same files at each turn. */
+/** Memoizes a parser by file name and content, because every probe reads the same files. */
 const parsedOnce = <T>(parse: (name: string, content: Uint8Array) => T): typeof parse => {
 	const last = new Map<string, {readonly content: Uint8Array; readonly parsed: T}>();
 	return (name, content) => {
@@ -80,10 +89,17 @@ const parsedOnce = <T>(parse: (name: string, content: Uint8Array) => T): typeof 
 const markerOf = parsedOnce(parseMarker);
 const recordOf = parsedOnce((_name, content) => parseSetRecord(content));
 
-/** For how long a marker that was written in place, as by a heal, may go unnoticed. hekafsd replaces markers, which is seen at once. */
+/**
+ * How long an in-place write to a marker, as by a heal, can go unnoticed. hekafsd replaces markers, which is seen at
+ * once.
+ */
 export const MARKERS_KEPT_MS = 3000;
 
-/** The record and all markers. Rejects when the mount does not answer or fails. */
+/**
+ * Reads the set record and all markers.
+ * @param maxAgeMs How long the cached content of a marker may be reused.
+ * @throws If the mount times out or fails.
+ */
 export const readStoredSet = async (store: Store, keptMs = MARKERS_KEPT_MS): Promise<StoredSet> => {
 	const recordBytes = await store.readAgain(MACHINERY.record, MAX_BYTES);
 	const record: RecordRead = recordBytes === null ? {kind: 'absent'} : recordOf('', recordBytes);
@@ -92,8 +108,8 @@ export const readStoredSet = async (store: Store, keptMs = MARKERS_KEPT_MS): Pro
 };
 
 /**
- * Makes sure that the record and the markers of the set's servers that were not found are really missing.
- * @throws HekafsError HEKAFS_MOUNT_LOST when GlusterFS has denied one that exists
+ * Confirms that a record or marker that was not found is really missing.
+ * @throws HekafsError HEKAFS_MOUNT_LOST if GlusterFS returned a spurious ENOENT.
  */
 export const requireNoneDenied = async (store: Store, set: ServerSet, found: StoredSet): Promise<void> => {
 	if (found.record.kind === 'absent') await requireMissing(store, MACHINERY.record);
@@ -102,19 +118,22 @@ export const requireNoneDenied = async (store: Store, set: ServerSet, found: Sto
 			await requireMissing(store, `${MACHINERY.markers}/${uuid}`);
 };
 
+/** Atomically replaces the set record. */
 export const writeRecord = async (store: Store, record: SetRecord): Promise<void> =>
 	store.writeAtomic(MACHINERY.record, formatSetRecord(record), 0o600);
 
+/** Atomically writes a server's marker, creating the directory if needed. */
 export const writeMarker = async (store: Store, marker: Marker): Promise<void> => {
 	await store.mkdir(MACHINERY.markers, 0o700);
 	await store.writeAtomic(`${MACHINERY.markers}/${marker.uuid}`, formatMarker(marker), 0o600);
 };
 
+/** Removes a server's marker, if it exists. */
 export const removeMarker = async (store: Store, uuid: NodeUuid): Promise<void> => {
 	await store.remove(`${MACHINERY.markers}/${uuid}`);
 };
 
-/** Makes the markers match `set`, whatever is there. A missing marker gets the set's epoch as its `since`. */
+/** Removes and writes markers until they match `set`. A new marker gets the set's epoch as its `since`. */
 export const matchMarkers = async (store: Store, set: ServerSet): Promise<void> => {
 	const names = new Set(await store.listAgain(MACHINERY.markers));
 	for (const name of names)
@@ -133,7 +152,7 @@ export const matchMarkers = async (store: Store, set: ServerSet): Promise<void> 
 	}
 };
 
-/** The intent of a change under way: undefined when there is none; a file that can't be parsed counts as one. */
+/** Reads the change intent: undefined if there is none, `invalid` if it cannot be parsed. */
 export const readChange = async (store: Store): Promise<ChangeIntent | 'invalid' | undefined> => {
 	const bytes = await store.readAgain(MACHINERY.change, MAX_BYTES);
 	if (bytes === null) return undefined;
@@ -141,9 +160,11 @@ export const readChange = async (store: Store): Promise<ChangeIntent | 'invalid'
 	return read.kind === 'change' ? read.change : 'invalid';
 };
 
+/** Atomically writes the change intent. */
 export const writeChange = async (store: Store, change: ChangeIntent): Promise<void> =>
 	store.writeAtomic(MACHINERY.change, formatChange(change), 0o600);
 
+/** Removes the change intent, if it exists. */
 export const removeChange = async (store: Store): Promise<void> => {
 	await store.remove(MACHINERY.change);
 };

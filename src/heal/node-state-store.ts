@@ -1,4 +1,6 @@
-/** This node's state over a restart: its state file, the rollback stamps of the servers, and its own UUID if glusterd has none. */
+/**
+ * Persists this node's state file, the servers' rollback stamps, and a fallback UUID for a machine without glusterd.
+ */
 import {randomUUID} from 'node:crypto';
 import {chmodSync, mkdirSync, readFileSync, rmSync} from 'node:fs';
 import path from 'node:path';
@@ -12,13 +14,17 @@ import {isNoSpace, noSpaceError, replaceFile} from '../util/replace-file.ts';
 const isErrno = (error: unknown, code: string): boolean =>
 	error instanceof Error && 'code' in error && error.code === code;
 
-/** The part of it that heal/ uses. */
+/** The subset of `NodeStateStore` that the controller uses. */
 export type StateStore = Pick<NodeStateStore, 'read' | 'write' | 'remove'>;
 
+/**
+ * The files in the state directory. On an I/O error, every method throws HekafsError HEKAFS_STATE_UNREADABLE or
+ * HEKAFS_NO_SPACE.
+ */
 export class NodeStateStore {
 	readonly #directory: string;
 
-	/** Creates the directory (0700). Throws HEKAFS_STATE_UNREADABLE or HEKAFS_NO_SPACE. */
+	/** Creates the directory with mode 0700. */
 	constructor(directory: string) {
 		this.#directory = directory;
 		this.#guard(directory, () => {
@@ -27,7 +33,11 @@ export class NodeStateStore {
 		});
 	}
 
-	/** Undefined when this node has never been part of a config filesystem. Throws HEKAFS_STATE_UNREADABLE, HEKAFS_STATE_INVALID. */
+	/**
+	 * Loads `state.json`.
+	 * @returns Undefined if this node belongs to no config filesystem.
+	 * @throws HekafsError HEKAFS_STATE_INVALID if the file is corrupt or has an unknown format.
+	 */
 	read(): NodeState | undefined {
 		const bytes = this.#read('state.json');
 		if (bytes === undefined) return undefined;
@@ -35,43 +45,45 @@ export class NodeStateStore {
 		if (read.kind === 'invalid' && read.problem.includes(UNKNOWN_FORMAT)) {
 			throw new HekafsError('HEKAFS_STATE_INVALID', `${this.#file('state.json')}: ${read.problem}`, {
 				remedy:
-					'Nothing was changed. Install the version of HekaFS that wrote it, or a newer one: the same on all nodes (`hekafsd --version`).',
+					'Nothing was changed. Install the version of HekaFS that wrote the file, or a newer one, on all nodes (see `hekafsd --version`).',
 			});
 		}
 		if (read.kind !== 'state') {
 			throw new HekafsError(
 				'HEKAFS_STATE_INVALID',
-				`${this.#file('state.json')}: ${read.kind === 'invalid' ? read.problem : 'it is empty'}`,
+				`${this.#file('the file is empty')}: ${read.kind === 'invalid' ? read.problem : 'it is empty'}`,
 				{
 					remedy:
-						'Restore the file from a backup. If this node is no config server you may move it away: the node learns the server set again from its peers.',
+						'Restore the file from a backup. If this node is not a config server, you can instead move the file away: the node then learns the server set from its peers.',
 				},
 			);
 		}
 		return read.state;
 	}
 
+	/** Atomically replaces `state.json`. */
 	write(state: NodeState): void {
 		this.#write('state.json', formatNodeState(state));
 	}
 
-	/** Forgets the state: this node does not belong to a config filesystem after all. */
+	/** Removes `state.json`, after which this node belongs to no config filesystem. */
 	remove(): void {
 		this.#guard(this.#file('state.json'), () => rmSync(this.#file('state.json'), {force: true}));
 	}
 
-	/** Undefined when nothing is remembered, or when it can't be read. */
+	/** Loads the rollback stamps; undefined if the file is missing or invalid. */
 	readBrickClocks(): BrickClocks | undefined {
 		const bytes = this.#read('brick-clocks.json');
 		return bytes === undefined ? undefined : parseBrickClocks(bytes);
 	}
 
+	/** Stores the rollback stamps, unless they are unchanged. */
 	writeBrickClocks(clocks: BrickClocks): void {
 		const text = formatBrickClocks(clocks);
 		if (this.#read('brick-clocks.json')?.toString('utf8') !== text) this.#write('brick-clocks.json', text);
 	}
 
-	/** A UUID of its own, made once, for a machine on which glusterd has never run. */
+	/** Returns this node's fallback UUID, generating it on first use. For a machine on which glusterd has never run. */
 	ownUuid(): NodeUuid {
 		const stored = parseNodeUuid(this.#read('node-uuid')?.toString('latin1').trim() ?? '');
 		if (stored !== undefined) return stored;
@@ -105,7 +117,7 @@ export class NodeStateStore {
 		} catch (error) {
 			if (error instanceof HekafsError) throw error;
 			if (isNoSpace(error)) throw noSpaceError(what, error);
-			throw new HekafsError('HEKAFS_STATE_UNREADABLE', `can't read or write ${what}`, {
+			throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot read or write ${what}`, {
 				cause: error,
 				remedy: 'hekafsd must run as root, with a readable and writable state directory (--state).',
 			});

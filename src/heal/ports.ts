@@ -1,6 +1,6 @@
 /**
- * The interfaces through which heal/ uses the rest of the daemon; compose.ts checks that gluster/, discovery/, http/ and overlay/ implement
- * them.
+ * The interfaces through which heal/ uses the rest of the daemon. src/daemon/compose.ts wires them to gluster/,
+ * discovery/, http/ and overlay/.
  */
 import {type Backing} from '../backing/backing.ts';
 import {type CopiesSeen} from '../mirror/mirror.ts';
@@ -11,16 +11,16 @@ import {type Answer, type Ask} from '../membership/vote.ts';
 import {afterAbout} from '../util/repeat.ts';
 import {type Store} from './metadata.ts';
 
-/** The clock of heal/, passed in so that tests can control it. */
+/** Injected so that tests can control time. */
 export interface Clock {
 	/** Milliseconds, monotonic. */
 	readonly now: () => number;
 	/**
-	 * Calls `action` once after that many milliseconds.
-	 * @returns a function that cancels it
+	 * Calls `action` once after `ms` milliseconds.
+	 * @returns A function that cancels the timer.
 	 */
 	readonly after: (ms: number, action: () => void) => () => void;
-	/** As `after`, for what may come a little sooner or later, together with other background work. */
+	/** Like `after`, but may fire a little early or late to coalesce with other background timers. */
 	readonly afterAbout: Clock['after'];
 }
 
@@ -33,6 +33,7 @@ export const systemClock: Clock = {
 	afterAbout,
 };
 
+/** Resolves after `ms` milliseconds on the given clock. */
 export const sleep = async (clock: Clock, ms: number): Promise<void> =>
 	new Promise(resolve => {
 		clock.after(ms, resolve);
@@ -41,30 +42,33 @@ export const sleep = async (clock: Clock, ms: number): Promise<void> =>
 /** One private mount of the backing filesystem. */
 export interface GenerationMount {
 	readonly generation: Generation;
-	/** The set it was mounted with. Undefined for a local directory, which has no servers. */
+	/** The set that was mounted. Undefined for a local directory, which has no servers. */
 	readonly set: ServerSet | undefined;
 	readonly path: string;
-	/** Number of the FUSE connection that must be mounted there; undefined for a local directory. */
+	/** Number of the FUSE connection expected at `path`; undefined for a local directory. */
 	readonly connection?: number;
-	/** Process id of the GlusterFS client that serves it. */
+	/** Process ID of the GlusterFS client that serves the mount. */
 	readonly clientPid?: number;
-	/** For looks, which never wait behind a change. */
+	/** A separate queue for probes, so that they never wait behind a write. */
 	readonly looking: Store;
 	readonly store: Store;
-	/** As `Backings.of`, until the mount ends. No user waits behind another. */
+	/** Returns a separate backing per consumer, so that none waits behind another. Valid until `end`. */
 	backingOf(user: 'journal' | 'plugins' | 'quarantine' | 'repair'): Backing;
-	/** The servers whose bricks the client is connected to. Rejects when the mount does not answer. */
+	/** Lists the servers whose bricks the client is connected to. Rejects if the mount does not respond. */
 	up(): Promise<ReadonlySet<NodeUuid>>;
-	/** Servers whose bricks take a connection now; never rejects. */
+	/** Lists the servers whose bricks accept a connection. Never rejects. */
 	reachable(): Promise<ReadonlySet<NodeUuid>>;
-	/** Whether its process still runs and the mount is still there. */
+	/** Whether the client process is running and still mounted. */
 	alive(): Promise<boolean>;
-	/** Unmounts (lazily if need be) and ends its processes; never rejects, ends within seconds. */
+	/** Unmounts, lazily if necessary, and stops the client. Never rejects, and finishes within seconds. */
 	end(): Promise<void>;
 }
 
 export interface Mounts {
-	/** A new generation beside whatever is mounted. Rejects with HEKAFS_MOUNT_FAILED. */
+	/**
+	 * Mounts a new generation alongside any existing ones.
+	 * @throws HekafsError HEKAFS_MOUNT_FAILED.
+	 */
 	mount(set: ServerSet): Promise<GenerationMount>;
 }
 
@@ -72,46 +76,53 @@ export interface Mounts {
 export interface Bricks {
 	/** Port of this node's brick. */
 	readonly port: number;
-	/** Makes a new, empty brick directory for joining in `set`; one that is already there is moved aside. @returns its path */
+	/** Creates an empty brick directory for joining `set`, archiving any existing one. Returns its path. */
 	prepare(set: ServerSet): Promise<string>;
-	/** Starts glusterfsd on an existing brick directory, under the name of the set. Stops a brick with another name first. */
+	/**
+	 * Starts glusterfsd on an existing directory under the set's name. First stops a brick that exports another name.
+	 */
 	start(set: ServerSet, directory: string): Promise<void>;
+	/** Stops glusterfsd, if it is running. */
 	stop(): Promise<void>;
-	/** Whether the brick already runs as `start` would start it now. */
+	/** Whether the brick is already running exactly as `start` would start it. */
 	running(set: ServerSet, directory: string): Promise<boolean>;
 	/**
-	 * Moves a brick directory aside.
-	 * @returns its new path; undefined when there is no such directory
+	 * Moves a brick directory to the archive of retired bricks.
+	 * @returns The new path; undefined if the directory does not exist.
 	 */
 	setAside(directory: string): Promise<string | undefined>;
 	/**
-	 * Starts healing between the servers of `set`. The daemon heals only while all of them are up, and drops the pending heals of others.
-	 * @param under the set whose name the bricks export, if not `set`
+	 * Starts the self-heal daemon for the servers of `set`. It heals only while all of them are up, and drops pending
+	 * heals for any other server.
+	 * @param under The set whose name the bricks export. Default: `set`.
 	 */
 	startSelfHeal(set: ServerSet, under?: ServerSet): Promise<void>;
 	stopSelfHeal(): Promise<void>;
-	/** Whether a self-heal daemon runs on this node. */
+	/** Whether a self-heal daemon is running on this node. */
 	selfHealing(): Promise<boolean>;
-	/** Removes from the stopped brick in this directory all blame for `joining`, whose next brick is a new one. */
+	/** Removes all blame for `joining` from the stopped brick, because that server comes with a new brick. */
 	forget(directory: string, joining: NodeUuid): Promise<void>;
-	/** Saves the pending heals of the brick in this directory. `start` restores them for a set that has `leaving`. */
+	/** Saves the brick's index of pending heals. `start` restores it for a set that includes `leaving`. */
 	saveIndex(directory: string, leaving: NodeUuid): Promise<void>;
-	/** Marks the brick of `joining` as new on the bricks of the set. */
+	/** Marks the brick of `joining` as new (`trusted.add-brick`) on the bricks of the set. */
 	markNew(set: ServerSet, joining: NodeUuid): Promise<void>;
 	/** Whether this node can connect to the brick of another server. */
 	reaches(server: Server): Promise<boolean>;
-	/** Whether this node's brick bears that mark. */
+	/** Whether the local brick has the mark that `markNewBrick` sets. */
 	isMarked(directory: string, joining: NodeUuid): Promise<boolean>;
-	/** The number of entries for which this node's brick blames one of these servers: acknowledged changes that the server lacks. */
+	/**
+	 * Counts the entries for which the local brick blames one of these servers: acknowledged writes that the server
+	 * lacks.
+	 */
 	blames(directory: string, among: readonly NodeUuid[]): Promise<number>;
-	/** Whether the brick in this directory lists no file for a heal: then it adds nothing to `countHeals`. False when that is not known. */
+	/** Whether the brick's heal index is empty, so that it adds nothing to `countHeals`. False if unknown. */
 	isIndexEmpty(directory: string): Promise<boolean>;
-	/** Whether changes were cut off on the brick in this directory that may have been made on some servers only. */
+	/** Whether the brick has dirty entries, whose interrupted changes may have reached only some servers. */
 	hasCutChanges(directory: string): Promise<boolean>;
 	/**
 	 * Counts pending heals and entries in split brain.
-	 * @param only counts between these servers; otherwise in the whole set
-	 * @param under as for `startSelfHeal`
+	 * @param only Restricts the count to these servers. Default: the whole set.
+	 * @param under See `startSelfHeal`.
 	 */
 	countHeals(set: ServerSet, only?: ReadonlySet<NodeUuid>, under?: ServerSet): Promise<Heals>;
 }
@@ -119,43 +130,47 @@ export interface Bricks {
 export interface Heals {
 	readonly pending: number;
 	readonly splitBrain: number;
-	/** Bricks that could not be asked. */
+	/** The number of bricks that could not be queried. */
 	readonly unreachable: number;
 }
 
-/** The part of the overlay that the loop controls. */
+/** The part of the overlay that the controller drives. */
 export interface OverlayControl {
-	/** @param heldFrom as in the overlay's method */
+	/**
+	 * Switches the overlay to a new generation.
+	 * @param heldFrom The generation whose locks were checked before the change, if any.
+	 */
 	switchTo(
 		generation: number,
 		root: Pick<GenerationMount, 'path' | 'connection' | 'clientPid'>,
 		heldFrom: number | undefined,
 	): Promise<void>;
-	/** Whether users of this node may hold locks. */
+	/** Whether clients on this node may be holding locks. */
 	hasLocks(): boolean;
-	/** For how many ms nobody has asked this node's filesystem anything. */
+	/** Milliseconds since the last request to this node's filesystem. */
 	idleForMs(): number;
 	/**
-	 * Tells the holders of lost locks on this node.
-	 * @returns whether it is known of each lock whether it is lost
+	 * Notifies the local holders of lost locks.
+	 * @returns Whether the state of every lock is known.
 	 */
 	checkLocks(): Promise<boolean>;
 	/**
-	 * Takes this node's locks again on bricks that have forgotten them.
-	 * @returns whether all bricks know them
+	 * Reclaims this node's locks on bricks that have lost them.
+	 * @returns Whether all bricks now hold them.
 	 */
 	keepLocks(): Promise<boolean>;
 	detach(): void;
-	/** Starts the thread of the next generation, for a change of the server set that will begin soon. Resolves when it is ready. */
+	/** Starts the next generation's thread ahead of a change of the server set. Resolves when the thread is ready. */
 	makeReady(): Promise<void>;
-	/** @param wanted whether writers wait for a new generation; its thread is started then, and ends otherwise */
+	/** Starts the next generation's thread while writers wait for it (`wanted`), and stops it otherwise. */
 	expect(wanted: boolean): void;
-	/** Makes reads come from the newest verified copy, if there is one of this filesystem. Safe to call again. */
+	/** Serves reads from the mirror, if there is one for this filesystem. Idempotent. */
 	serveCopy(): void;
-	/** Makes reads come from the generation in use. Safe to call again. */
+	/** Serves reads from the current generation. Idempotent. */
 	serveMount(): void;
 	/**
-	 * How long ago, in ms, a user's change succeeded through the mount while reads came from the copy, which ended that; undefined: never.
+	 * Milliseconds since a write last succeeded through the mount while reads came from the mirror, which switched reads
+	 * back; undefined if never.
 	 */
 	mountAnsweredMsAgo(): number | undefined;
 	copies(): CopiesSeen;
@@ -163,38 +178,41 @@ export interface OverlayControl {
 
 /** Requests to other nodes' hekafsd, over mutual TLS. */
 export interface PeerPort {
-	/** Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
+	/** Sends a notification. Rejects with HEKAFS_PEER_UNREACHABLE or with the peer's error. */
 	post(peer: NodeUuid, request: PeerRequest): Promise<PeerResult>;
-	/** Asks a server of the old set about a change. Rejects as `post` does. */
+	/** Sends a request about a change to a server of the old set. Rejects as `post` does. */
 	ask(peer: NodeUuid, change: SetChange, question: Exclude<Question, BlameQuestion>): Promise<Answer>;
-	/** Asks a server for how many entries its brick blames one of these servers. Rejects as `post` does. */
+	/** Requests the number of entries for which a server's brick blames one of `among`. Rejects as `post` does. */
 	blames(peer: NodeUuid, change: SetChange, among: readonly NodeUuid[]): Promise<number>;
 }
 
 export interface PeerRequest {
 	readonly kind: 'announce' | 'switching' | 'adopt' | 'locks';
 	readonly set: ServerSet;
-	/** With `locks`: the config server asks all other nodes, too. */
+	/** With `locks`: the config server also checks all other nodes. */
 	readonly forAll?: true;
-	/** With `announce`: an idle node may defer following for that long. */
+	/** With `announce`: an idle node may defer its switchover by this long. */
 	readonly turnMs?: number | undefined;
 }
 
-/** The answer to a request. `defers`, to `announce`: the node has closed its gate, follows by itself, and needs no further request. */
+/**
+ * The response to a `PeerRequest`. `defers` means that the node has closed its gate and switches over without further
+ * requests.
+ */
 export type PeerResult = Readonly<Partial<Record<'defers', true>>>;
 
-/** The questions to a server about a change: votes, and parts of a change that it has recorded. */
+/** What a server can be requested to do for a change: vote, or run a step of a change that it has recorded. */
 export type Question =
 	| Ask
 	/** Start the brick under the name of the new set, without a self-heal daemon. */
 	| {readonly kind: 'start'}
-	/** Heal the servers of the old set under the name of the new one. `isDead`: all but the leaving server, which is dead. */
+	/** Heal the servers of the old set under the new set's name. `isDead` excludes the leaving server. */
 	| {readonly kind: 'heal'; readonly isDead?: boolean | undefined}
-	/** Confirm that the brick bears the mark of the joining server; an error if it doesn't. */
+	/** Confirm that the brick has the mark of the joining server, or fail. */
 	| {readonly kind: 'marked'}
 	| BlameQuestion;
 
-/** A question about a change, as the server that is asked receives it. */
+/** A request about a change, as the server receives it. */
 export interface ChangeRequest {
 	readonly change: SetChange;
 	readonly question: Question;
@@ -202,11 +220,11 @@ export interface ChangeRequest {
 	readonly from?: NodeUuid | undefined;
 }
 
-/** For how many entries does the brick blame one of these servers? */
+/** Count the entries for which the brick blames one of these servers. */
 export interface BlameQuestion {
 	readonly kind: 'blames';
 	readonly among: readonly NodeUuid[];
 }
 
-/** A server's answer. */
+/** A server's response to a `ChangeCommand`. */
 export type Reply = Answer | {readonly kind: 'blames'; readonly entries: number};

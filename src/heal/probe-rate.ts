@@ -10,10 +10,12 @@ import {type Server, type ServerSet} from '../membership/server-set.ts';
 const REUSE_PER_MEMBER_MS = 200;
 
 /**
+ * Creates a rate-limited reachability check for the bricks of a set.
  * @param canConnect Probes one server; must not reject.
  * @param members The number of nodes in the cluster.
  * @param now Monotonic time in milliseconds.
- * @returns A function that lists the reachable servers. It reuses only successes, so a brick that comes back is seen at once.
+ * @returns A function that lists the reachable servers. It caches only successes, so a returning brick is seen at
+ *   once.
  */
 export const rateLimitedProbe = (
 	{servers}: ServerSet,

@@ -1,18 +1,16 @@
 /**
- * Looks through the mount in use: which servers are connected, what the filesystem records about itself, and what several looks in a row
- * show.
+ * Probes a mount for its connected servers, set record and markers, and detects conditions that span several probes.
  */
 import {describeError, errorCodeOf} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {hasQuorum, hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type MountView} from '../membership/verdict.ts';
-import {type Node} from './controller-state.ts';
-import {type GenerationMount} from './ports.ts';
+import {type Clock, type GenerationMount} from './ports.ts';
 import {readStoredSet, requireNoneDenied} from './metadata.ts';
 
 /**
- * The result of a look through a mount. `seen`: the mount answered. `silent`: it did not answer within the deadline, or a local directory
- * failed. `failed`: it answered with an error, such as ENOTCONN. `local`: a local directory, which has no servers, answered.
+ * The result of a probe. `seen`: the mount responded. `silent`: it timed out, or a local directory failed. `failed`:
+ * it returned an error, such as ENOTCONN. `local`: a local directory, which has no servers, responded.
  */
 export type Look =
 	| {readonly kind: 'seen'; readonly view: MountView}
@@ -21,26 +19,29 @@ export type Look =
 			readonly kind: 'failed';
 			readonly problem: string;
 			readonly set: ServerSet;
-			/** Servers whose bricks take connections. Without a quorum the mount itself does not say (docs/GLUSTER.md). */
+			/**
+			 * Servers whose bricks accept connections. Without quorum, the mount itself does not report them
+			 * (docs/GLUSTER.md).
+			 */
 			readonly reachable: ReadonlySet<NodeUuid>;
 	  }
 	| {readonly kind: 'local'};
 
-/** Whether the mount has answered, and is connected to every server of the set. Pure. */
+/** Whether the probe succeeded and the mount is connected to every server of the set. */
 export const seesAll = (look: Look | undefined, set: ServerSet): boolean =>
 	look?.kind === 'seen' && set.servers.every(({uuid}) => look.view.up.has(uuid));
 
 /**
- * When a brick comes back under writers, GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /", observed), although it
- * reaches a quorum. A client that has lost its only brick tries again after 3 s. For that long writers wait, as they do for a silent
- * server.
+ * How long writers wait for a mount that fails although a quorum is reachable. When a brick returns during writes,
+ * GlusterFS fails the whole mount for up to 1.5 s ("no read subvols for /", observed). A client that lost its only
+ * brick reconnects after 3 s.
  */
 export const FAILURE_TOLERATED_MS = 5000;
 
 /**
- * Whether a failed look is of the kind that usually passes by itself. Pure.
- * @param failedForMs since the mount last answered
- * @param own this node, if its brick would be started again within a moment
+ * Whether a probe failed in a way that usually clears by itself.
+ * @param failedForMs Time since the mount last responded.
+ * @param own This node, if its brick is running or about to be restarted.
  */
 export const passes = (look: Look | undefined, failedForMs: number, own: NodeUuid | undefined): boolean => {
 	if (look?.kind !== 'failed' || failedForMs >= FAILURE_TOLERATED_MS) return false;
@@ -48,8 +49,8 @@ export const passes = (look: Look | undefined, failedForMs: number, own: NodeUui
 };
 
 /**
- * Never rejects.
- * @param keptMs default: MARKERS_KEPT_MS
+ * Reads the connected servers, the set record and the markers through a mount. Never rejects.
+ * @param maxAgeMs How long cached markers may be reused. Default: `MARKER_CACHE_MS`.
  */
 export const lookThrough = async (mount: GenerationMount, keptMs?: number): Promise<Look> => {
 	try {
@@ -59,7 +60,8 @@ export const lookThrough = async (mount: GenerationMount, keptMs?: number): Prom
 		}
 		const up = await mount.up();
 		const stored = await readStoredSet(mount.looking, keptMs);
-		// GlusterFS denies files only while a server is away. The remedy for a missing marker would make a second file of that name.
+		// Spurious ENOENT occurs only while a server is down. The remedy for a missing marker would then create a
+		// duplicate file.
 		if (up.size < mount.set.servers.length) await requireNoneDenied(mount.looking, mount.set, stored);
 		return {kind: 'seen', view: {generation: mount.generation, mounted: mount.set, up, ...stored}};
 	} catch (error) {
@@ -73,17 +75,17 @@ export const lookThrough = async (mount: GenerationMount, keptMs?: number): Prom
 	}
 };
 
-/** Notices when a mount without quorum could have one again: its client tries to connect only every 3 s. */
+/** Detects that a mount without quorum could regain it. The client itself retries only every 3 s. */
 export class QuorumWatch {
 	#isLost = false;
 	#isBack = false;
 
-	/** Whether a quorum of bricks takes connections again that the mount does not have yet. */
+	/** Whether a quorum of bricks accepts connections again, but the mount has not reconnected yet. */
 	get isBack(): boolean {
 		return this.#isBack;
 	}
 
-	/** To be called with each look. A look that fails although the servers can be reached has another cause. */
+	/** Records a probe. A failure that began while the servers were reachable has another cause, and is ignored. */
 	looked(look: Look | undefined): void {
 		const isReachable = look?.kind === 'failed' && hasQuorum(look.set, look.reachable);
 		if (look?.kind === 'failed' && !isReachable) this.#isLost = true;
@@ -92,24 +94,30 @@ export class QuorumWatch {
 	}
 }
 
-/** A brick that the mount has missed for this long is stuck. A client takes 3 s to connect again, and a disk may be slow. */
+/**
+ * A brick that stays disconnected this long is stuck. Allows for the client's 3 s reconnect interval and a slow disk.
+ */
 export const STUCK_AFTER_MS = 15_000;
 
-/** Notices when this node's brick is stuck: its process runs but does not answer. */
+/** The part of `ControllerState` that `BrickWatch` reads. */
+interface BrickWatchInput {
+	readonly self: NodeUuid;
+	readonly look: Look | undefined;
+	readonly keepsBrickStopped: boolean;
+	readonly ports: Pick<Clock, 'now'>;
+}
+/** Detects a stuck local brick, whose process runs but does not respond. */
 export class BrickWatch {
 	#missingSinceMs: number | undefined;
 	#isStuck = false;
 
-	/**
-	 * Whether the mount in use has missed the brick for so long that the brick should be restarted. True for one turn, then the time begins
-	 * anew.
-	 */
+	/** Whether the brick should be restarted. True for one tick, after which the timeout starts again. */
 	get isStuck(): boolean {
 		return this.#isStuck;
 	}
 
-	/** To be called at each turn. Only a mount with a quorum of the other servers says anything about this node's brick. */
-	turn(node: Pick<Node, 'look' | 'self' | 'keepsBrickStopped'> & {ports: Pick<Node['ports'], 'now'>}): void {
+	/** Call once per tick. Only a mount that has quorum through the other servers is evidence about the local brick. */
+	turn(node: BrickWatchInput): void {
 		const {self, look, ports, keepsBrickStopped} = node;
 		const isMissing =
 			!keepsBrickStopped &&

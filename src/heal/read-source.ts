@@ -1,4 +1,4 @@
-/** Chooses where reads go: to the mount in use or, while that gives nothing, to this node's verified copy (P4). */
+/** Chooses the source of reads: the current mount or, while that is unavailable, this node's mirror (P4). */
 import {type NodeUuid} from '../membership/ids.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {hasQuorum} from '../membership/server-set.ts';
@@ -6,42 +6,45 @@ import {type Look, passes} from './probe.ts';
 import {type Node} from './controller-state.ts';
 import {ownServer} from './local-brick.ts';
 
-/** A node that has just started usually finds the filesystem within this time, and its copy may be old. */
+/**
+ * How long reads wait for the first mount. It usually comes within this time, and the mirror may be stale after a
+ * restart.
+ */
 export const START_GRACE_MS = 5000;
 
 /**
- * A failed look takes two seconds, and the next one begins within one. An answer that a user got from the mount meanwhile is newer than the
- * look.
+ * How long a client's successful request outweighs a probe timeout. A probe times out after 2 s and the next starts
+ * within 1 s, so a success in this period is newer than the probe.
  */
 export const ANSWER_COUNTS_MS = 3000;
 
 /**
- * How long reads wait for a mount that gives nothing, if the copy lacks changes of this node's own users or the set is being changed: reads
- * must not go back in time. A lost server is given up after three to four seconds (ADR-0015), and a change takes as long. This is less than
- * the deadline of a read. A node that is cut off during a change must not wait for its end.
+ * How long reads wait for an unavailable mount if the mirror lacks local writes or the set is changing, because reads
+ * must not go back in time. The client drops a lost server after 3 to 4 s (ADR-0015), and a change takes about as
+ * long. The limit is below the read deadline, so that a node partitioned during a change does not wait for its end.
  */
 export const BETTER_WAITS_MS = 6000;
 
 export interface ReadFacts {
 	/** Undefined while nothing is mounted. */
 	readonly look: Look | undefined;
-	/** Whether a change of the set is under way; reads wait for its end, which takes seconds. */
+	/** Whether the server set is being changed, which takes seconds. */
 	readonly switching: boolean;
-	/** For how long this node has been looking for the filesystem since its start. */
+	/** Time since this node started. */
 	readonly runningForMs: number;
 	/** Whether mounting has failed. */
 	readonly mountFailed: boolean;
-	/** How long ago a user's change succeeded through the mount although it counted as silent; undefined: never. */
+	/** Time since a write succeeded through the supposedly unresponsive mount; undefined if never. */
 	readonly answeredMsAgo: number | undefined;
-	/** For how long the mount has not answered a look, or has answered with an error. */
+	/** Time since the last successful probe. */
 	readonly silentForMs: number;
-	/** Whether the copy has all changes that users of this node have made, and nobody here relies on other nodes' newest ones. */
+	/** Whether the mirror has all local writes, and no local client depends on the latest remote ones. */
 	readonly complete: boolean;
-	/** As in `Facts`. */
+	/** See `ObservedState.ownServer`. */
 	readonly ownServer: NodeUuid | undefined;
 }
 
-/** Total and pure. */
+/** Chooses the source of reads. Pure. */
 export const readsFrom = (facts: ReadFacts): 'mount' | 'copy' => {
 	const {look, switching, runningForMs, mountFailed, answeredMsAgo = Infinity} = facts;
 	if (look === undefined) return mountFailed || runningForMs >= START_GRACE_MS ? 'copy' : 'mount';
@@ -53,14 +56,14 @@ export const readsFrom = (facts: ReadFacts): 'mount' | 'copy' => {
 			return facts.complete || facts.silentForMs >= BETTER_WAITS_MS ? 'copy' : 'mount';
 		case 'failed':
 			if (switching) return facts.silentForMs < BETTER_WAITS_MS ? 'mount' : 'copy';
-			// The changes that users of this node have just made must not be missing while the mount comes back.
+			// Recent local writes must not vanish while the mount recovers.
 			return !facts.complete && passes(look, facts.silentForMs, facts.ownServer) ? 'mount' : 'copy';
 		case 'seen':
 			return hasQuorum(look.view.mounted, look.view.up) ? 'mount' : 'copy';
 	}
 };
 
-/** Switches the overlay between mount and copy, and logs it. */
+/** Switches the overlay's reads between the mount and the mirror, and reports the mirror's problems. */
 export class Reads {
 	readonly #node: Node;
 	#startedAtMs: number;
@@ -71,12 +74,14 @@ export class Reads {
 		this.#startedAtMs = node.ports.now();
 	}
 
-	/** The overlay is mounted: the time in which reads wait for the filesystem begins. */
+	/** Starts the grace period in which reads wait for the first mount. Call once the overlay is mounted. */
 	begin(): void {
 		this.#startedAtMs = this.#node.ports.now();
 	}
 
-	/** Called before the gate moves: when it opens, writes and reads must use the same generation. */
+	/**
+	 * Chooses the source. Call before setting the gate: when it opens, reads and writes must use the same generation.
+	 */
 	choose(): void {
 		const {current, look, ports, problems, switching, answeredAtMs} = this.#node;
 		const {copy, problem, complete} = ports.overlay.copies();
@@ -87,7 +92,7 @@ export class Reads {
 			mountFailed: problems.has('mount'),
 			answeredMsAgo: ports.overlay.mountAnsweredMsAgo(),
 			silentForMs: ports.now() - answeredAtMs,
-			// The holder of a lock must read the previous holder's writes, which the copy may lack for a moment.
+			// A lock holder must see the previous holder's writes, which the mirror may briefly lack.
 			complete: complete && !ports.overlay.hasLocks(),
 			ownServer: ownServer(this.#node),
 		});
@@ -103,7 +108,7 @@ export class Reads {
 		return this.#from === 'mount';
 	}
 
-	/** Switches while the gate is closed. */
+	/** Switches to the mirror if that was chosen. The gate must be closed. */
 	apply(): void {
 		if (this.#from === 'copy') this.#node.ports.overlay.serveCopy();
 	}

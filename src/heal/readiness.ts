@@ -1,6 +1,7 @@
 /**
- * The conditions that every node must confirm before one of them is `healthy`. All bricks know the node's locks, so that the next server
- * may be restarted (ADR-0070). The node's brick has no change that a power cut left half-made (ADR-0069).
+ * The conditions that every node must confirm before any node is `healthy`. All bricks hold the node's locks, so that
+ * the next server can be restarted safely (ADR-0070). The node's brick has no dirty entries from a power failure
+ * (ADR-0069).
  */
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -10,39 +11,40 @@ import {type Node} from './controller-state.ts';
 import {type PeerRequest} from './ports.ts';
 
 const locksUnknown = (node: NodeUuid): HekafsError =>
-	new HekafsError('HEKAFS_BUSY', `node ${node} has not taken all of its locks anew`, {
-		remedy: 'Wait: it does so when it has reached all config servers.',
+	new HekafsError('HEKAFS_BUSY', `node ${node} has not reclaimed all of its locks yet`, {
+		remedy: 'Wait: the node reclaims them once it is connected to all config servers.',
 	});
 
 const changesCut = (node: NodeUuid): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
-		`changes were cut off on server ${node}, and names may not be readable yet`,
+		`server ${node} has interrupted writes, so some files may not be readable yet`,
 		{
-			remedy: 'Wait: it has each made everywhere or nowhere when all config servers are there.',
+			remedy: 'Wait: the server completes or reverts them once all config servers are up.',
 		},
 	);
 
 /**
- * Makes sure that all bricks know this node's locks, and that its brick has no half-made changes.
- * @throws HekafsError HEKAFS_BUSY while that is not so
+ * Reclaims this node's locks on all bricks, and checks that its brick has no dirty entries.
+ * @throws HekafsError HEKAFS_BUSY if the node is not ready yet.
  */
 export const requireReady = async (node: Node): Promise<void> => {
 	const {self, ports, state} = node;
 	const directory = state?.brick?.directory;
 	if (directory !== undefined && (await ports.bricks.hasCutChanges(directory))) throw changesCut(self);
-	// While the server set changes, bricks stop. A lock that is taken anew at that moment would count as lost, though nobody else can get it.
-	// A node without a brick and without locks has nothing to confirm then: it grants none before it has followed, which may be late.
+	// Bricks stop during a change of the server set. A lock reclaimed at that moment would count as lost, although no
+	// other node can take it. A node with neither brick nor locks has nothing to confirm: it grants no lock before its
+	// switchover, which may be deferred.
 	if (node.changing && directory === undefined && !ports.overlay.hasLocks()) return;
 	if (node.changing) throw locksUnknown(self);
 	if (!(await ports.overlay.keepLocks())) throw locksUnknown(self);
 };
 
-/** Asks all nodes for the same. Each method throws HekafsError HEKAFS_BUSY while a node is not ready. */
+/** Checks the readiness of all nodes. Each method throws HekafsError HEKAFS_BUSY while a node is not ready. */
 export class AllReady {
 	readonly #node: Node;
 	readonly #members: () => readonly Member[];
-	/** The round of questions that is under way, and the one that begins after it. */
+	/** The running round of requests, and the one queued after it. */
 	#round: Promise<unknown> = Promise.resolve();
 	#next: Promise<void> | undefined;
 
@@ -51,7 +53,10 @@ export class AllReady {
 		this.#members = members;
 	}
 
-	/** A node without a brick has a config server ask for it: if all asked all, fifty nodes would send 2,450 requests. */
+	/**
+	 * Checks all nodes. A client delegates this to a config server: all-to-all checks would take 2,450 requests with
+	 * fifty nodes.
+	 */
 	async require(set: ServerSet): Promise<void> {
 		const node = this.#node;
 		await requireReady(node);
@@ -60,7 +65,10 @@ export class AllReady {
 		await this.#askAll(set);
 	}
 
-	/** For another node. All who come while one round is under way share the next: an answer is never older than its question. */
+	/**
+	 * Checks all nodes for a peer. Callers that arrive during a round share the next one, so no result predates its
+	 * request.
+	 */
 	async requireForOther(set: ServerSet): Promise<void> {
 		if (this.#next === undefined) {
 			this.#next = this.#round.then(async () => {
@@ -74,8 +82,8 @@ export class AllReady {
 	}
 
 	/**
-	 * A node that can't be reached is left out: it is usually down, and its locks are gone. Config servers are asked even if they did not
-	 * answer the last time: they may have started since, with their bricks.
+	 * Skips unreachable nodes, which are usually down and so hold no locks. Config servers are always tried, because
+	 * they may have started their bricks since the last poll.
 	 */
 	async #askAll(set: ServerSet): Promise<void> {
 		const answering = this.#members().filter(({answers}) => answers === true);
@@ -84,7 +92,7 @@ export class AllReady {
 		await Promise.all([...others].map(async peer => this.#ask(peer, {kind: 'locks', set})));
 	}
 
-	/** @returns whether the node has answered */
+	/** Returns whether the peer responded. */
 	async #ask(peer: NodeUuid, request: PeerRequest): Promise<boolean> {
 		try {
 			await this.#node.ports.peers.post(peer, request);
@@ -97,8 +105,9 @@ export class AllReady {
 }
 
 /**
- * After a change of the set, nodes grant new locks only when every node has taken over its own.
- * @throws HekafsError HEKAFS_BUSY until this node has
+ * Confirms that this node has reclaimed its locks after a change of the server set. No node grants new locks until all
+ * have.
+ * @throws HekafsError HEKAFS_BUSY if it has not.
  */
 export const requireLocksTaken = async ({self, ports: {overlay}}: Node): Promise<void> => {
 	if (overlay.hasLocks() && !(await overlay.checkLocks())) throw locksUnknown(self);

@@ -1,4 +1,6 @@
-/** The loop's own corrections of this node: a pure choice, then one action. */
+/**
+ * Reconcile actions, which bring this node in line with the cluster: a pure function chooses one, and another runs it.
+ */
 import {inOneLine, errorCodeOf, HekafsError} from '../errors.ts';
 import {type SetChange} from '../membership/change.ts';
 import {type NodeUuid} from '../membership/ids.ts';
@@ -23,7 +25,7 @@ import {brickProblem, dropBrick, startBrick, startSelfHeal, startServing, whereK
 export type Correction =
 	| {readonly kind: 'none'}
 	| {readonly kind: 'start-brick'; readonly set: ServerSet}
-	/** For a brick that runs and does not answer. */
+	/** For a brick that is running but unresponsive. */
 	| {readonly kind: 'restart-brick'; readonly set: ServerSet}
 	| {readonly kind: 'start-self-heal'; readonly set: ServerSet}
 	| {readonly kind: 'become-retired'; readonly set: ServerSet; readonly directory: string}
@@ -32,42 +34,45 @@ export type Correction =
 	| {readonly kind: 'adopt-recorded'; readonly set: ServerSet}
 	| {readonly kind: 'adopt'; readonly set: ServerSet; readonly why: string}
 	| {readonly kind: 'reconnect'; readonly set: ServerSet}
-	/** Gets a new brick, which the other servers fill. Without a directory, the old one is put aside already. */
+	/**
+	 * Replaces the brick with a new one that the other servers fill. `directory` is undefined if the old one is already
+	 * archived.
+	 */
 	| {readonly kind: 'rebuild-brick'; readonly directory: string | undefined};
 
 export interface CorrectionFacts {
 	readonly self: NodeUuid;
 	readonly state: NodeState | undefined;
-	/** Whether the brick runs if it should, or is stopped if it should be. */
+	/** Whether the brick matches its desired state, running or stopped. */
 	readonly brickRunning: boolean;
 	/** Whether the last attempt to start the brick has failed. */
 	readonly brickFailed: boolean;
 	readonly brickStuck: boolean;
 	/** Whether the brick was rolled back. */
 	readonly brickOutdated: boolean;
-	/** Whether the self-heal daemon runs. */
+	/** Whether the self-heal daemon is running. */
 	readonly selfHealRunning: boolean;
-	/** Whether no node is known to carry the pending change out. */
+	/** Whether the pending change has lost its coordinator. */
 	readonly orphaned: boolean;
-	/** The newest set that a peer with our filesystem reports (with any filesystem, while this node has none). */
+	/** The newest set that a peer reports for this node's filesystem, or for any filesystem if this node has none. */
 	readonly newestKnown: ServerSet | undefined;
 	readonly mounted: ServerSet | undefined;
 	readonly mountAlive: boolean;
-	/** For how long the mount in use has been silent. */
+	/** How long probes of the current mount have timed out. */
 	readonly silentForMs: number;
-	/** Whether the mount in use is without quorum although the bricks of a quorum take connections again. */
+	/** Whether the current mount lacks quorum although a quorum of bricks accepts connections again. */
 	readonly quorumBack: boolean;
 	readonly decision: Decision;
 }
 
-/** A mount that is silent for this long is replaced: its client process is stuck, and does not merely wait for a server. */
+/** A mount that is unresponsive this long is replaced: its client is stuck, not merely waiting for a server. */
 export const REPLACE_SILENT_MS = 15_000;
 
-/** While a change is pending, this node serves the new set's name. It settles the change if no node carries it out. */
+/** During a pending change the brick exports the new set's name. An orphaned change is recovered. */
 const pendingCorrection = ({orphaned, brickRunning}: CorrectionFacts, change: SetChange): Correction =>
 	orphaned ? {kind: 'settle', change} : brickRunning ? {kind: 'none'} : {kind: 'start-brick', set: change.to};
 
-/** Total and pure. */
+/** Chooses the most urgent reconcile action. Pure. */
 export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 	const {state, newestKnown, mounted} = facts;
 	const known = state?.set;
@@ -75,15 +80,15 @@ export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 	if (target === undefined) return {kind: 'none'};
 	const directory = state?.brick?.directory;
 	const change = state?.pending?.change;
-	// A set that another node knows may belong to the server that the operator has given up, so a forced change is completed first.
+	// A set that a peer reports may be that of the forcibly retired server, so a forced change is completed first.
 	if (change !== undefined && (target === known || (change.forced && change.to.epoch > target.epoch)))
 		return pendingCorrection(facts, change);
 	if (directory !== undefined && !hasServer(target, facts.self))
 		return {kind: 'become-retired', set: target, directory};
 	if (target !== known) return {kind: 'adopt', set: target, why: `a peer reports epoch ${target.epoch}`};
 	if (state?.founding === true) return {kind: 'settle-founding', set: target};
-	// The brick is started first, since the mount may need it. If it can't be started, the filesystem is mounted through the others before
-	// the next attempt.
+	// Start the brick first, since the mount may need it. If that fails, mount through the other servers before
+	// retrying.
 	const othersFirst = mounted === undefined && facts.brickFailed && hasQuorumWithout(target, facts.self);
 	if (directory !== undefined && !facts.brickRunning && !othersFirst)
 		return {kind: 'start-brick', set: target};
@@ -92,14 +97,14 @@ export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 	if (mounted === undefined) return {kind: 'adopt', set: target, why: 'nothing is mounted'};
 	if (!facts.mountAlive) return {kind: 'adopt', set: target, why: 'the mount is gone'};
 	if (facts.silentForMs > REPLACE_SILENT_MS)
-		return {kind: 'adopt', set: target, why: 'the mount does not answer'};
+		return {kind: 'adopt', set: target, why: 'the mount is unresponsive'};
 	const recorded =
 		facts.decision.judgement?.kind === 'disagreed' ? facts.decision.judgement.recorded : undefined;
 	if (recorded !== undefined && recorded.epoch > mounted.epoch) {
 		return {kind: 'adopt-recorded', set: recorded};
 	}
 	if (mounted.epoch < target.epoch)
-		return {kind: 'adopt', set: target, why: `epoch ${mounted.epoch} is over`};
+		return {kind: 'adopt', set: target, why: `epoch ${mounted.epoch} is outdated`};
 	if (facts.quorumBack) return {kind: 'reconnect', set: target};
 	if ((directory !== undefined && facts.brickOutdated) || isToRejoin(state, facts.self))
 		return facts.decision.verdict === 'agreed' ? {kind: 'rebuild-brick', directory} : {kind: 'none'};
@@ -107,37 +112,37 @@ export const chooseCorrection = (facts: CorrectionFacts): Correction => {
 	return {kind: 'none'};
 };
 
-/** A sentence for `hfs_config plan` and the log. */
+/** Describes an action for `hfs_config plan` and the log. */
 export const describeCorrection = (correction: Correction): string => {
 	switch (correction.kind) {
 		case 'none':
-			return 'nothing: this node is as the cluster says it should be';
+			return 'nothing: this node is in its desired state';
 		case 'start-brick':
 			return `start this node's brick for epoch ${correction.set.epoch}`;
 		case 'restart-brick':
-			return "restart this node's brick, which runs but does not answer";
+			return "restart this node's brick, which is running but unresponsive";
 		case 'start-self-heal':
 			return "start this node's self-heal daemon";
 		case 'become-retired':
-			return `stop serving: epoch ${correction.set.epoch} does not have this node; move ${correction.directory} aside`;
+			return `stop serving and archive ${correction.directory}: this node is not a server of epoch ${correction.set.epoch}`;
 		case 'settle':
-			return `settle with the servers of epoch ${correction.change.from.epoch} whether epoch ${correction.change.to.epoch} follows, and complete or undo it`;
+			return `recover the interrupted change from epoch ${correction.change.from.epoch} to epoch ${correction.change.to.epoch}: complete it or roll it back`;
 		case 'settle-founding':
-			return `finish or undo the founding of filesystem ${correction.set.filesystemId}`;
+			return `complete or roll back the bootstrap of filesystem ${correction.set.filesystemId}`;
 		case 'adopt-recorded':
 			return `mount the servers of epoch ${correction.set.epoch}, which the filesystem records`;
 		case 'adopt':
 			return `mount the servers of epoch ${correction.set.epoch}: ${correction.why}`;
 		case 'reconnect':
-			return `connect to the servers of epoch ${correction.set.epoch}: enough of them are back`;
+			return `reconnect to the servers of epoch ${correction.set.epoch}: a quorum is reachable again`;
 		case 'rebuild-brick':
 			return correction.directory === undefined
-				? 'join the config servers again, with a new brick that they fill'
-				: `put ${correction.directory} aside, which was rolled back, and have the other servers fill a new brick`;
+				? 'rejoin the config servers with a new brick'
+				: `archive the rolled-back brick ${correction.directory} and rebuild it from the other servers`;
 	}
 };
 
-/** A peer's report of a set without this node is believed only when the filesystem itself confirms it. */
+/** Archives the brick, but only after the volume itself confirms the peer's report that this node was retired. */
 const becomeRetired = async (node: Node, set: ServerSet, directory: string): Promise<void> => {
 	const {mounts, log} = node.ports;
 	const mount = await mounts.mount(set);
@@ -148,7 +153,7 @@ const becomeRetired = async (node: Node, set: ServerSet, directory: string): Pro
 		if (judged.verdict.kind !== 'agreed') {
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
-				`epoch ${set.epoch} without this node is not what the filesystem records`,
+				`a peer reports that this node was retired in epoch ${set.epoch}, but the filesystem does not confirm it`,
 			);
 		}
 		const kept = await dropBrick(node, directory);
@@ -161,20 +166,20 @@ const becomeRetired = async (node: Node, set: ServerSet, directory: string): Pro
 	await switchTo(node, mount, set, look);
 };
 
-/** Carries out one correction that does not change the server set. A failure is recorded as a problem, and the loop tries again. */
+/** Runs one reconcile action that does not start a change. Never rejects: a failure is recorded in `node.problems`. */
 export const correct = async (
 	node: Node,
 	correction: Exclude<Correction, {kind: 'rebuild-brick'}>,
 ): Promise<void> => {
 	if (correction.kind === 'none') return;
 	const what = describeCorrection(correction);
-	// A failing correction is repeated every few seconds; the log gets a line only when the error changes.
+	// A failing action is retried every few seconds, so log only when the error changes.
 	const isRepeated = node.failed?.startsWith(what) === true;
 	if (!isRepeated) node.ports.log(what);
 	try {
 		switch (correction.kind) {
 			case 'start-brick':
-				// No self-heal daemon of a set that is not decided: it would drop the blame for a server that leaves.
+				// Start no self-heal daemon for an undecided set: it would drop the blame for the leaving server.
 				if (node.state?.pending != null) await startBrick(node, correction.set);
 				else await startServing(node, correction.set);
 				break;

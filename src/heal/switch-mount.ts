@@ -1,6 +1,6 @@
 /**
- * Puts a server set into use on this node: mounts it beside the old generation, waits until the filesystem agrees, then gives it to the
- * overlay, the brick and the state file.
+ * Switches this node over to a server set: mounts the set alongside the old generation, verifies it against the record
+ * and markers, then updates the overlay, the state file and the brick.
  */
 import {HekafsError, inOneLine} from '../errors.ts';
 import {type NodeState} from '../membership/node-state.ts';
@@ -12,16 +12,16 @@ import {type Node} from './controller-state.ts';
 import {type GenerationMount, sleep} from './ports.ts';
 import {brickProblem, ownServer, startBrick, startServing} from './local-brick.ts';
 
-/** A look through a mount, and the verdict on it. */
+/** A probe of a mount, with its verdict. */
 export interface Judged {
 	readonly look: Look;
 	readonly verdict: Verdict;
 }
 
 /**
- * Adopts `set`. If the filesystem records another, newer set, adopts that one instead. This node's brick gets its new name only after the
- * set was verified, unless it takes part in the change to this set.
- * @throws HekafsError HEKAFS_MOUNT_FAILED; the generation in use stays as it was
+ * Switches over to `set`, or to a newer set if the volume records one. The local brick changes its exported name only
+ * after the set is verified, unless it takes part in the change to this set.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED, in which case the current generation stays in use.
  */
 export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
 	await startBrickIfPossible(node, set);
@@ -40,11 +40,13 @@ export const adopt = async (node: Node, set: ServerSet): Promise<void> => {
 	}
 	throw new HekafsError(
 		'HEKAFS_MOUNT_FAILED',
-		`epoch ${set.epoch} is not what the filesystem records: ${verdict.reasons.map(r => r.text).join('; ')}`,
+		`epoch ${set.epoch} does not match what the filesystem records: ${verdict.reasons.map(r => r.text).join('; ')}`,
 	);
 };
 
-/** A brick that can't be started, for example because its disk is lost, is an error only when the other servers are no quorum. */
+/**
+ * A brick that fails to start, for example after a disk failure, is fatal only if the other servers have no quorum.
+ */
 const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> => {
 	try {
 		await startBrick(node, set);
@@ -55,8 +57,9 @@ const startBrickIfPossible = async (node: Node, set: ServerSet): Promise<void> =
 };
 
 /**
- * Adopts a set that was read in the filesystem through a mount with quorum. The set is remembered first: this node's brick may be needed
- * for it.
+ * Switches over to a set that was read from the volume with quorum. The set is persisted first, because mounting it
+ * may need the local brick.
+ * @throws HekafsError as `switchOver`.
  */
 export const adoptRecorded = async (node: Node, set: ServerSet): Promise<void> => {
 	if (node.state !== undefined && hasServer(set, node.self)) rememberVerified(node, set);
@@ -64,8 +67,8 @@ export const adoptRecorded = async (node: Node, set: ServerSet): Promise<void> =
 };
 
 /**
- * The state of a node that is not in the set in use, and whose brick was moved to `directory`.
- * @param at ISO 8601
+ * Returns the state of a node that was retired from `set`, with its brick archived in `directory`.
+ * @param at Time of the retirement, ISO 8601.
  */
 export const retiredState = (
 	before: NodeState | undefined,
@@ -81,27 +84,29 @@ export const retiredState = (
 	brick: null,
 	founding: false,
 	retired: {epoch: set.epoch, at, directory},
-	// Kept only if this node has left the set itself, to get a new brick. A node that was removed by another one does not join again.
+	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
 	rejoinsAfter: before?.rejoinsAfter === setIdOf(set) ? before.rejoinsAfter : undefined,
 });
 
 const LOOK_AGAIN_MS = 100;
-/** The client in use tries to connect every 3 s. */
+/** The GlusterFS client retries a connection every 3 s. */
 const CLIENT_RETRIES_MS = 4000;
 
 /**
- * Restores a mount that has lost quorum: by the client in use or a new one, whichever is connected first. A new client connects at once,
- * the one in use within 3 s. But while a server does not answer at all, a new client first waits 10 s for it, which the one in use has done
- * already.
- * @throws HekafsError HEKAFS_MOUNT_FAILED when neither finds a quorum
+ * Restores a mount that lost quorum by racing the current client against a new one. A new client connects at once, the
+ * current one within 3 s. But a new client first waits 10 s for any server that does not respond at all, which the
+ * current one has already done.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED if neither reaches a quorum.
  */
 export const reconnect = async (node: Node, set: ServerSet): Promise<void> => {
-	// Another mount came into use while this waited for its turn. A needless one would cost processor time while writers wait.
+	// The mount recovered or was replaced while this action was queued. Another mount would waste CPU time while writers
+	// wait.
 	if (node.look?.kind !== 'failed') return;
 	const over = new AbortController();
 	const isOver = (): boolean => over.signal.aborted;
 	const recovered = untilRecovered(node, over.signal).then(() => over.abort());
-	// Of two servers, the one that stayed up knows this node's locks, and a new mount would have to give them up there first (ADR-0070).
+	// With two servers, the surviving one holds this node's locks, and a new mount would have to release them first
+	// (ADR-0070).
 	if (set.servers.length === 2 && node.ports.overlay.hasLocks())
 		await Promise.race([recovered, sleep(node.ports, CLIENT_RETRIES_MS)]);
 	if (isOver()) return;
@@ -110,27 +115,23 @@ export const reconnect = async (node: Node, set: ServerSet): Promise<void> => {
 		if (verdict.kind === 'agreed' && !isOver()) await switchTo(node, mount, set, look);
 		else await mount.end();
 	} catch (error) {
-		// A newer set is known by now and is adopted next, so this failure does not matter.
+		// If a newer set is known by now, the switchover to it comes next and this failure is irrelevant.
 		if (!isOver() && node.heardEpoch <= set.epoch) throw error;
 	} finally {
 		over.abort();
 	}
 };
 
-/**
- * Looks through the mount in use until it works again, and lets writers go on at once.
- * @param over ends it before that
- */
+/** Probes the current mount until it works again or `cancel` is aborted. On success, opens the gate at once. */
 const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
 	const {current} = node;
 	while (current !== undefined) {
 		const look = await lookThrough(current);
-		// An answer of an older generation is dropped (I6).
+		// Discard the result of an older generation (I6).
 		if (over.aborted || node.current !== current) return;
 		if (look.kind === 'seen' && judge(look.view).kind === 'agreed') {
 			node.look = look;
 			node.answeredAtMs = node.ports.now();
-			// Runs `#moveGate` of controller.ts, which opens the gate.
 			node.switched();
 			return;
 		}
@@ -139,10 +140,10 @@ const untilRecovered = async (node: Node, over: AbortSignal): Promise<void> => {
 };
 
 /**
- * Mounts a set and looks as `untilAgreed` does. Mounts again when a quorum was out of reach and then is there: a new client connects at
- * once, one that was refused tries again only after 3 s (rpc_clnt_reconnect, observed).
- * @param over aborted when the mount is no longer needed; then the verdict may be `unknown`
- * @returns the verdict and the mount, which the caller has to end
+ * Mounts a set and waits for a verdict. Remounts when a quorum becomes reachable: a new client connects at once, while
+ * one that was refused retries only after 3 s (rpc_clnt_reconnect, observed).
+ * @param cancel Aborted when the mount is no longer needed; the verdict may then be `unknown`.
+ * @returns The verdict and the mount, which the caller must end.
  */
 const mountJudged = async (
 	node: Node,
@@ -167,16 +168,16 @@ const mountJudged = async (
 };
 
 /**
- * How long a new mount may take until it shows an agreed set. Bricks that were just restarted need a moment, and AFR waits 10 s for a
- * server that does not answer at all (afr_notify, observed).
+ * Timeout for verifying a new mount. Restarted bricks need a moment, and AFR waits 10 s for a server that does not
+ * respond at all (afr_notify, observed).
  */
 const AGREE_LIMIT_MS = 25_000;
 const AGREE_POLL_MS = 50;
 
 /**
- * Looks through the mount until the verdict is `agreed` or `disagreed`.
- * @param leave called after each look without a verdict; true ends the waiting, with the verdict `unknown`
- * @throws HekafsError HEKAFS_MOUNT_FAILED when it takes too long or further looks are pointless
+ * Probes a mount until the verdict is `agreed` or `disagreed`.
+ * @param shouldStop Called after each inconclusive probe. True ends the wait with the verdict `unknown`.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED on timeout, if the client exits, or if further probes are pointless.
  */
 export const untilAgreed = async (
 	node: Node,
@@ -186,36 +187,37 @@ export const untilAgreed = async (
 	const deadline = node.ports.now() + AGREE_LIMIT_MS;
 	for (;;) {
 		const look = await lookThrough(mount);
-		if (look.kind === 'local') throw new Error('BUG: a local directory has no set to agree on');
+		if (look.kind === 'local') throw new Error('BUG: a local directory has no set to verify');
 		const verdict: Verdict = look.kind === 'seen' ? judge(look.view) : {kind: 'unknown', reasons: []};
 		if (verdict.kind !== 'unknown' || leave(look)) return {look, verdict};
 		sayWhyNotMounted(node, look);
 		const outdated = node.heardEpoch > (mount.set?.epoch ?? 0);
-		// Only this node writes the record of a filesystem that it founds: if its brick answers without one, none will come.
+		// Only the bootstrapping node writes the first record, so if its brick responds without one, none will appear.
 		const isCutOff = node.state?.founding === true && seesAll(look, node.state.set);
 		if (outdated || isCutOff || node.ports.now() > deadline || !(await mount.alive())) {
-			const problem = look.kind === 'failed' ? look.problem : 'it does not answer';
+			const problem = look.kind === 'failed' ? look.problem : 'the mount is unresponsive';
 			throw new HekafsError(
 				'HEKAFS_MOUNT_FAILED',
-				`the config filesystem (epoch ${mount.set?.epoch ?? '?'}) can't be used: ${verdict.reasons.map(({text}) => text).join('; ') || problem}`,
+				`cannot use the config filesystem (epoch ${mount.set?.epoch ?? '?'}): ${verdict.reasons.map(({text}) => text).join('; ') || problem}`,
 			);
 		}
 		await sleep(node.ports, AGREE_POLL_MS);
 	}
 };
 
-/** Reports the missing quorum long before the mount is given up. */
+/** Reports a missing quorum at once, long before the mount attempt times out. */
 const sayWhyNotMounted = (node: Node, look: Look): void => {
-	// A brick that was just started may not take connections yet.
+	// A brick that has just started may not accept connections yet.
 	if (node.current !== undefined || look.kind !== 'failed' || passes(look, 0, ownServer(node))) return;
 	node.problems.set('mount', reasonFor.tooFewServers(look.set, look.reachable));
 	node.switched();
 };
 
 /**
- * Gives a verified generation to the overlay, lets writers go on at once, and ends the old generation.
- * @param mount ended when the overlay does not take it
- * @param look through this mount, by which it was verified (I1)
+ * Hands a verified generation to the overlay, opens the gate, and ends the old generation.
+ * @param mount Ended if the overlay rejects it.
+ * @param probe The probe that verified this mount (I1).
+ * @throws The overlay's error, or that of `persistState`.
  */
 export const switchTo = async (
 	node: Node,
@@ -231,19 +233,19 @@ export const switchTo = async (
 		throw error;
 	}
 	node.current = mount;
-	// Before anything that can fail: nobody else knows this mount.
+	// Do this before anything that can throw, because no other reference to the old mount remains.
 	if (old !== undefined) void old.end();
 	rememberVerified(node, set);
 	node.look = look;
 	node.answeredAtMs = node.ports.now();
 	node.problems.delete('mount');
 	node.switching.end();
-	// Runs `#moveGate` of controller.ts, which opens the gate.
+	// Opens the gate.
 	node.switched();
 	node.ports.log(`generation ${mount.generation} in use, epoch ${set.epoch}`);
 };
 
-/** As `startServing`, for a set that this node has adopted. That stays so, whatever fails here, and the loop tries again. */
+/** Like `startServing`, but never rejects: the switchover stays valid, and the controller retries the start. */
 export const serveAdopted = async (node: Node, set: ServerSet): Promise<void> => {
 	await startServing(node, set).catch((error: unknown) => {
 		node.problems.set('brick', brickProblem(error));
@@ -253,21 +255,21 @@ export const serveAdopted = async (node: Node, set: ServerSet): Promise<void> =>
 const rememberVerified = (node: Node, set: ServerSet): void => {
 	const {state, self} = node;
 	const next = verifiedState(state, set);
-	// A node that has left the set itself, to get a new brick, joins again. One that was removed by another node does not.
+	// A node rejoins only if it left to rebuild its brick, not if another node retired it.
 	const hasLeft = state !== undefined && hasServer(state.set, self) && !hasServer(set, self);
 	remember(node, hasLeft && state.rejoinsAfter !== setIdOf(set) ? {...next, rejoinsAfter: undefined} : next);
 };
 
 /**
- * The state after the filesystem was seen to record `set`. The brick stays in it even if the set does not name this node: a joining node
- * has its brick before, and a retired one still has to move its brick aside.
+ * Returns the node state after `set` was verified. The brick is retained even if the set does not include this node: a
+ * joining node has its brick early, and a retired one must still archive it.
  */
 export const verifiedState = (before: NodeState | undefined, set: ServerSet): NodeState => ({
 	format: 2,
 	filesystemId: set.filesystemId,
 	set,
 	closed: before !== undefined && sameSet(before.set, set) ? before.closed : 0,
-	// A pending change from this very set goes on.
+	// A pending change that starts from this set is still in progress.
 	pending: before?.pending != null && sameSet(before.pending.change.from, set) ? before.pending : null,
 	brick: before?.brick ?? null,
 	founding: false,
@@ -276,16 +278,18 @@ export const verifiedState = (before: NodeState | undefined, set: ServerSet): No
 });
 
 /**
- * Takes over what the filesystem records. A node without a brick does so even if its disk is full or read-only: it has no vote to lose, and
- * learns the same again after a restart.
- * @throws HekafsError when the state of a config server can't be written
+ * Persists a verified state. A node without a brick tolerates a full or read-only disk, because it has no vote to lose
+ * and learns the state again after a restart.
+ * @throws HekafsError if the state of a config server cannot be written.
  */
 export const remember = (node: Node, state: NodeState): void => {
 	try {
 		node.setState(state);
 	} catch (error) {
 		if (state.brick !== null) throw error;
-		node.ports.log(`epoch ${state.set.epoch} is remembered only until hekafsd ends: ${inOneLine(error)}`);
+		node.ports.log(
+			`cannot persist epoch ${state.set.epoch}, so it is held in memory only: ${inOneLine(error)}`,
+		);
 		node.state = state;
 	}
 };

@@ -40,7 +40,7 @@ test('idle nodes wait behind a closed gate, start no threads, and then follow on
 	t.is(threads, 0);
 	for (const {gate, loop} of idle) {
 		t.is(gate.state, 'switching');
-		t.regex(loop.decision.reasons[0]!.text, /this node is idle, and follows within \d+ s/);
+		t.regex(loop.decision.reasons[0]!.text, /this node is idle and switches over within \d+ s/);
 	}
 	const times: number[] = [];
 	for (let left = IDLE.length - 1; left >= 0; left--) {

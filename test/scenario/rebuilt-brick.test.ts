@@ -120,7 +120,7 @@ test('a change that waits does not begin any more when the program that asked fo
 	const joining = changes.serve({...SILENT, found: false, signal: asker.signal});
 	run.cluster.clock.after(5000, () => asker.abort());
 	run.cluster.clock.after(6000, () => go());
-	t.regex(await endOf(run, joining), /called off/);
+	t.regex(await endOf(run, joining), /cancelled before it began/);
 	await run.rest();
 	t.deepEqual(run.servers(), [1, 2]);
 });

@@ -1,6 +1,6 @@
 /**
- * Changes of the server set as an operator asks for them: waits until the node is at rest, observes the cluster, has a plan made and
- * executed.
+ * Coordinates the changes of the server set that an operator requests: waits for the node to stabilize, observes the
+ * cluster, then plans and executes the change.
  */
 import {randomUUID} from 'node:crypto';
 import {describeError, errorCodeOf, HekafsError} from '../../errors.ts';
@@ -11,6 +11,7 @@ import {type PeerAnswer} from '../../membership/peer-answer.ts';
 import {type Member} from '../../membership/report.ts';
 import {sameSet, type Server, type ServerSet, setIdOf} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
+import {describePendingHeals} from '../../membership/reasons.ts';
 import {adopt} from '../switch-mount.ts';
 import {type Correction} from '../reconcile.ts';
 import {type Decision} from '../decide.ts';
@@ -25,16 +26,16 @@ import {sleep} from '../ports.ts';
 
 export interface RestFacts {
 	readonly gate: GateState;
-	/** The correction that this node would make now. */
+	/** The reconcile action that this node would run now. */
 	readonly next: Correction['kind'];
-	/** Whether the other nodes were asked since hekafsd has started. Before that, this node follows no set. */
+	/** Whether the peers were polled since hekafsd started. Until then, this node follows no set. */
 	readonly asked: boolean;
 }
 
 export interface RestOptions {
 	readonly node: Node;
 	readonly loop: Loop;
-	/** Asks the other nodes now: one of them may have just changed the set. */
+	/** Polls the other nodes now, since one of them may have just changed the set. */
 	readonly discover: () => Promise<unknown>;
 }
 
@@ -42,14 +43,14 @@ export interface RestOptions {
 export interface Findings {
 	readonly members: readonly Member[] | null;
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
-	/** Peers of which glusterd does not know the UUID yet. */
+	/** Peers whose UUID glusterd does not know yet. */
 	readonly unidentified: readonly string[];
 }
 
 export interface ChangesOptions {
 	readonly node: Node;
 	readonly loop: Loop;
-	/** Asks everybody now. */
+	/** Polls all other nodes now. */
 	readonly discover: () => Promise<Findings>;
 	/** The address by which other nodes reach this one. */
 	readonly addressOfSelf: (findings: Findings) => Promise<string>;
@@ -57,43 +58,53 @@ export interface ChangesOptions {
 
 export type Progress = (text: string, done?: number, total?: number) => void;
 
-/** The program that asks for a change, such as `hfs_config`. */
+/** The client that requests a change, such as `hfs_config`. */
 interface Asker {
 	readonly progress: Progress;
-	/** Aborted when the asking program has ended: a change that has not begun does not begin any more. */
+	/** Aborted when the client exits. A change that has not begun is then cancelled. */
 	readonly signal?: AbortSignal | undefined;
 }
 
-/** How long a change waits for its turn in `Node.exclusive`, behind a correction or another change. */
+/** How long a change waits in `ControllerState.runExclusive` behind a reconcile action or another change. */
 const TURN_WAIT_MS = 15_000;
-/** How long a change is tried again while something is in its way that passes: another change, heals, a member that the servers don't know yet. */
+/**
+ * Retry deadline for transient obstacles: another change, pending heals, or a member that the servers do not know yet.
+ */
 const BUSY_LIMIT_MS = 60_000;
 const BUSY_POLL_MS = 1000;
-/** Two nodes that were in each other's way try again at different times. */
+/** Maximum jitter, so that two nodes that collided retry at different times. */
 const BUSY_SPREAD_MS = 3000;
 
+/** Runs `serve`, `retire`, `serve --rebuild` and `remount` on this node. */
 export class Changes {
 	readonly #o: ChangesOptions;
-	/** The first halves of rebuilds, one after the other. */
+	/** Serializes the leave phases of rebuilds. */
 	#leaving: Promise<void> = Promise.resolve();
-	/** The second half of a rebuild, for all who ask for one meanwhile. */
+	/** The rejoin phase of a rebuild, shared by concurrent requests. */
 	#rejoining: Promise<Plan> | undefined;
 
 	constructor(options: ChangesOptions) {
 		this.#o = options;
 	}
 
-	/** Makes this node a config server: founds the filesystem, or joins it. @returns what was done, as text */
+	/**
+	 * Makes this node a config server, by bootstrapping the filesystem or joining its server set.
+	 * @param request `found` bootstraps even if peers cannot be checked. `wait` also waits for the new brick to be
+	 *   filled.
+	 * @returns A summary for the operator.
+	 * @throws HekafsError if the change is refused or rolled back.
+	 */
 	async serve(request: {found: boolean; wait: boolean} & Asker): Promise<string> {
 		return this.#served(await this.#serve(request, request.found), request);
 	}
 
 	/**
-	 * Gives this server a new, empty brick that the others fill, for a brick whose files were lost or damaged. GlusterFS does not notice
-	 * such damage. The server leaves the set and joins it again; the old brick is kept aside. A server whose brick can't be started leaves
-	 * as a dead server would. Once it has left, it joins again whatever happens to the asking program; if that fails, or hekafsd ends,
+	 * Replaces a lost or damaged brick, which GlusterFS does not detect, with a new one that the other servers fill. The
+	 * server leaves the set, archives its brick and rejoins. If its brick cannot start, it leaves as a dead server
+	 * would. Once it has left, it rejoins even if the client exits; after a failure or a restart,
 	 * repair/rollback-detector.ts calls this again.
-	 * @returns what was done, as text
+	 * @returns A summary for the operator.
+	 * @throws HekafsError if either change is refused or rolled back.
 	 */
 	async rebuild(request: {wait: boolean} & Asker): Promise<string> {
 		const left = this.#leaving.then(async () => this.#leave(request));
@@ -105,7 +116,7 @@ export class Changes {
 		return this.#served(await this.#rejoining, request);
 	}
 
-	/** The first half of a rebuild, unless this server has left already. */
+	/** The leave phase of a rebuild. Does nothing if this server has already left. */
 	async #leave(asker: Asker): Promise<void> {
 		const {node} = this.#o;
 		const {progress} = asker;
@@ -115,10 +126,10 @@ export class Changes {
 		await leave().catch(async (error: unknown) => {
 			await this.atRest(progress);
 			if (!node.problems.has('brick')) throw error;
-			progress('its brick does not start: this server leaves as a dead one would');
+			progress('the brick does not start, so this node is retired as a dead server');
 			await leave();
 		});
-		progress('this server has left the set; hekafsd makes it join again, however long that takes');
+		progress('this server has left the set; hekafsd keeps trying until it has rejoined');
 	}
 
 	async #serve(asker: Asker, found: boolean): Promise<Plan> {
@@ -126,11 +137,16 @@ export class Changes {
 		return this.#change(asker, o => planServe(o, {newFilesystemId, found}));
 	}
 
-	/** Removes a config server from the set. @returns what was done, as text */
+	/**
+	 * Removes a config server from the set.
+	 * @returns A summary for the operator.
+	 * @throws HekafsError if the change is refused or rolled back.
+	 */
 	async retire(request: RetireGoal & Asker): Promise<string> {
 		const plan = await this.#retire(request, false);
 		const subject = namesIn({members: null}, plan)(request.subject);
-		return `${subject} is no config server any more; ${plan.to.servers.length} remain in epoch ${plan.to.epoch}`;
+		const {servers, epoch} = plan.to;
+		return `${subject} is no longer a config server; ${servers.length} ${servers.length === 1 ? 'remains' : 'remain'} in epoch ${epoch}`;
 	}
 
 	async #retire(request: RetireGoal & Asker, rejoins: boolean): Promise<Plan> {
@@ -139,12 +155,13 @@ export class Changes {
 			const plan = planRetire(o, request);
 			if (request.subject !== node.self || node.state === undefined) return plan;
 			const rejoinsAfter = rejoins && plan.kind === 'plan' ? setIdOf(plan.to) : undefined;
-			// Remembered before the first step: hekafsd may end at any of them. A plain retirement writes nothing, for the disk may be dead.
+			// Persist the intent before the first step, since hekafsd may die at any step. A plain retirement writes
+			// nothing, because the disk may be dead.
 			if (plan.kind === 'plan') {
 				if (rejoinsAfter !== node.state.rejoinsAfter) node.setState({...node.state, rejoinsAfter});
 			} else if (!rejoins && isToRejoin(node.state, node.self)) {
 				node.setState({...node.state, rejoinsAfter: undefined});
-				request.progress('this node does not join the config servers again any more');
+				request.progress('cancelled the pending rejoin of this node');
 			}
 			return plan;
 		});
@@ -155,26 +172,23 @@ export class Changes {
 		return whileBusy(node, asker, async () => {
 			await this.atRest(asker.progress);
 			const plan = await node.exclusive(TURN_WAIT_MS, async () => this.#attempt(asker, planner));
-			// Otherwise `status` would say `degraded` right after a change that went well.
+			// Otherwise `status` would show `degraded` right after a successful change.
 			loop.recount();
 			await loop.untilCounted();
 			return plan;
 		});
 	}
 
-	/**
-	 * Called before a command judges or changes anything.
-	 * @returns the last decision
-	 */
+	/** Applies `waitUntilStable` to this node. Call before a command evaluates or changes anything. */
 	async atRest(progress: Progress): Promise<Decision> {
 		return untilAtRest(this.#o, progress);
 	}
 
-	/** @param planner `planServe` or `planRetire`, with what was asked for */
+	/** Observes, plans and executes once. Requires the exclusive lock. */
 	async #attempt({progress, signal}: Asker, planner: (o: ClusterObservation) => PlanResult): Promise<Plan> {
 		const observed = await this.observe();
 		if (signal?.aborted === true)
-			throw new HekafsError('HEKAFS_REFUSED', 'the change was called off before it began', {
+			throw new HekafsError('HEKAFS_REFUSED', 'the change was cancelled before it began', {
 				cause: signal.reason,
 			});
 		const result = planner(observed);
@@ -185,6 +199,7 @@ export class Changes {
 		return result;
 	}
 
+	/** Polls all nodes and gathers the input for a planner. */
 	async observe(): Promise<ClusterObservation> {
 		const {node, loop, discover, addressOfSelf} = this.#o;
 		const findings = await discover();
@@ -203,19 +218,22 @@ export class Changes {
 			unidentified: findings.unidentified,
 			verdict: verdictOf(node, loop),
 			up: look?.kind === 'seen' ? look.view.up : look?.kind === 'failed' ? look.reachable : new Set(),
-			// The heals are counted later, under the lock, where a write of a moment ago is waited for.
+			// Heals are counted later, under the lock, where writes in progress are waited for.
 			heals: null,
 		};
 	}
 
 	async #served({from, to}: Plan, {wait, ...asker}: {wait: boolean} & Asker): Promise<string> {
 		if (from === undefined)
-			return `the config filesystem ${to.filesystemId} is founded; this node is its first config server`;
+			return `created the config filesystem ${to.filesystemId}; this node is its first config server`;
 		if (wait) await untilFilled(this.#o.node, to, asker);
-		return `this node is a config server now, of ${to.servers.length} in epoch ${to.epoch}`;
+		return `this node is now one of ${to.servers.length} config servers in epoch ${to.epoch}`;
 	}
 
-	/** Mounts the set in use again, beside the mount in use. */
+	/**
+	 * Mounts the current set again and switches over to the new mount.
+	 * @throws HekafsError HEKAFS_BUSY or HEKAFS_MOUNT_FAILED.
+	 */
 	async remount(): Promise<void> {
 		const {node} = this.#o;
 		await node.exclusive(TURN_WAIT_MS, async () => {
@@ -225,7 +243,10 @@ export class Changes {
 	}
 }
 
-/** Tries again, for a minute, what is refused with HEKAFS_BUSY: something is in its way that passes. */
+/**
+ * Retries `attempt` for up to a minute while it fails with HEKAFS_BUSY, and reports each new cause as progress.
+ * @throws Any other error at once; the last HEKAFS_BUSY at the deadline or when the client exits.
+ */
 export const whileBusy = async <T>(
 	{ports, self}: Pick<Node, 'ports' | 'self'>,
 	{progress, signal}: Asker,
@@ -249,16 +270,13 @@ export const whileBusy = async <T>(
 
 const ownShareOf = (node: NodeUuid): number => Number.parseInt(node.slice(-2), 16) / 256;
 
-/**
- * How long a command waits until the node is at rest: a start, or following a change, usually takes less. After that the command reports
- * what is wrong.
- */
+/** How long a command waits for the node to stabilize. A start or switchover usually takes less. */
 const REST_LIMIT_MS = 20_000;
 const REST_POLL_MS = 100;
 
 /**
- * Waits until this node has made its own corrections, 20 s at most: scripts run one command right after the other.
- * @returns the last decision
+ * Waits up to 20 s for this node to finish its own reconcile actions, because scripts run commands back to back.
+ * @returns The last gate decision, even after a timeout.
  */
 export const untilAtRest = async (
 	{node, loop, discover}: RestOptions,
@@ -271,12 +289,12 @@ export const untilAtRest = async (
 		const {kind: next} = await loop.plannedCorrection();
 		if (isAtRest({gate: decision.gate, next, asked: node.asked}) || node.ports.now() >= deadline)
 			return decision;
-		if (!waits) progress('waiting until this node has the config filesystem in use');
+		if (!waits) progress('waiting for this node to mount the config filesystem');
 		await sleep(node.ports, REST_POLL_MS);
 	}
 };
 
-/** Corrections after which another mount is in use. */
+/** Reconcile actions that replace the current mount. */
 const TO_ANOTHER_MOUNT: ReadonlySet<Correction['kind']> = new Set([
 	'adopt',
 	'adopt-recorded',
@@ -286,13 +304,13 @@ const TO_ANOTHER_MOUNT: ReadonlySet<Correction['kind']> = new Set([
 	'settle-founding',
 ]);
 
-/** Whether the state will not change by itself. Pure. */
+/** Whether the gate and the mount will stay as they are without outside events. Pure. */
 export const isAtRest = ({gate, next, asked}: RestFacts): boolean =>
 	gate !== 'switching' && !TO_ANOTHER_MOUNT.has(next) && (gate === 'open' || asked);
 
 /**
- * The verdict for the planners: `agreed`, or `unknown` with the reasons why the set is not verified.
- * @returns undefined when this node belongs to no filesystem, so that it may found one
+ * Returns the verdict for the planners: `agreed`, or `unknown` with the reasons why the set is not verified. Undefined
+ * if this node belongs to no filesystem, and so may bootstrap one.
  */
 const verdictOf = (node: Node, loop: Loop): Verdict | undefined => {
 	const {judgement, verdict, reasons} = loop.decision;
@@ -300,20 +318,20 @@ const verdictOf = (node: Node, loop: Loop): Verdict | undefined => {
 	return node.state === undefined && judgement === undefined ? undefined : {kind: 'unknown', reasons};
 };
 
-/** A join returns when the new server holds everything, or after this. */
+/** Maximum wait for a new brick to be filled. */
 const FILL_LIMIT_MS = 30 * 60_000;
-/** When no more than FEW heals were pending for FEW_LIMIT_MS, they are taken for writes under way, and the wait ends. */
+/** If at most this many heals stay pending for `FEW_LIMIT_MS`, they count as writes in progress and the wait ends. */
 const FEW = 8;
 const FEW_LIMIT_MS = 30_000;
 
-/** Waits until the new server holds everything. The change is complete before: nothing waits for this but who asked for it. */
+/** Reports progress until the new brick is filled. The change is already complete, so only the requester waits. */
 export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}: Asker): Promise<void> => {
 	const {ports} = node;
 	const deadline = ports.now() + FILL_LIMIT_MS;
-	/** Another change may follow meanwhile, and who asked may have gone. */
+	/** False once another change has followed or the client has exited. */
 	const isWanted = (): boolean =>
 		node.state !== undefined && sameSet(node.state.set, set) && signal?.aborted !== true;
-	// A healed directory brings its entries to light, so the count also grows; what is done only grows.
+	// Healing a directory reveals its entries, so the pending count can grow. `done` never decreases.
 	let done = 0;
 	let before: number | undefined;
 	let zeros = 0;
@@ -328,12 +346,12 @@ export const untilFilled = async (node: Node, set: ServerSet, {progress, signal}
 			zeros = heals.pending === 0 && heals.unreachable === 0 ? zeros + 1 : 0;
 			progress('filling the new server', done, done + heals.pending);
 		}
-		// Heals that could not be counted may be many.
+		// A failed count may hide many heals.
 		if (heals === undefined || heals.pending > FEW || heals.unreachable > 0) manyAtMs = ports.now();
 		if (zeros < 2) await sleep(ports, restMs);
 	}
 	if (zeros < 2 && isWanted())
 		progress(
-			`note: ${before ?? 'an unknown number of'} entries are pending, which the new server lacks, or which are being written just now; watch it with: hfs_config status`,
+			`note: ${before === undefined ? 'heals may still be pending' : describePendingHeals(before)}, for the new server or for writes in progress; check with: hfs_config status`,
 		);
 };

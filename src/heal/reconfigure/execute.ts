@@ -1,4 +1,4 @@
-/** Executes the plan of a change of the server set, and ends the change if a step fails. */
+/** Executes the plan for a change of the server set, and recovers if a step fails. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
@@ -14,18 +14,18 @@ import {describeStep, type NameOf, type Plan} from './plan.ts';
 import {settle, undoFounding} from './recover.ts';
 import {type ChangeContext, runStep} from './steps.ts';
 
-/** The node that makes the change. */
+/** The node that coordinates the change. */
 interface ActingNode {
 	readonly node: Node;
 	readonly loop: Pick<Loop, 'nudge'>;
-	/** Asks all other nodes now. */
+	/** Polls all other nodes now. */
 	readonly discover: () => Promise<{readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>}>;
 }
 
 /**
- * Runs the plan's steps in order. When one fails, the change is completed or undone.
- * @param nameOf for the texts that `progress` gets
- * @throws the error of the step, unless the new set is in use all the same
+ * Runs the plan's steps in order. If one fails, the change is completed or rolled back.
+ * @param formatNode Names the nodes in progress messages.
+ * @throws The step's error, unless the change was completed anyway.
  */
 export const execute = async (
 	{node, loop, discover}: ActingNode,
@@ -39,7 +39,7 @@ export const execute = async (
 		change: plan.change,
 		from: plan.from,
 		to: plan.to,
-		why: `node ${node.self} changes the server set to epoch ${plan.to.epoch}`,
+		why: `node ${node.self} is changing the server set to epoch ${plan.to.epoch}`,
 		maintenance: undefined,
 		lockedIn: undefined,
 		brickDirectory: undefined,
@@ -49,7 +49,7 @@ export const execute = async (
 	};
 	const {steps} = plan;
 	const told = steps.filter(({kind}) => kind !== 'unlock');
-	// While the status report says so, no other node settles the change.
+	// No other node recovers the change while the status report shows this.
 	node.acting = setIdOf(plan.to);
 	try {
 		for (const [i, step] of steps.entries()) {
@@ -72,7 +72,7 @@ export const execute = async (
 	}
 };
 
-/** Two nodes that found a filesystem at the same moment did not see each other before. Now each does, and neither goes on. */
+/** Two nodes that bootstrap simultaneously did not see each other when they planned. Now both do, and both abort. */
 const requireOnlyFounder = async (
 	discover: ActingNode['discover'],
 	{to, ignoresPeers}: Plan,
@@ -81,17 +81,21 @@ const requireOnlyFounder = async (
 	for (const [uuid, answer] of answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if ((other !== null && other !== to.filesystemId) || (claimsCluster(answer) && ignoresPeers !== true)) {
-			throw new HekafsError('HEKAFS_BUSY', `node ${uuid} founds a config filesystem at the same moment`, {
-				remedy: 'Run `hfs_config serve` again on one node only.',
-			});
+			throw new HekafsError(
+				'HEKAFS_BUSY',
+				`node ${uuid} is bootstrapping a config filesystem at the same time`,
+				{
+					remedy: 'Run `hfs_config serve` again on one node only.',
+				},
+			);
 		}
 	}
 };
 
 /**
- * Ends a change that has failed: completes or undoes it, as the old set decides. If the old set can't decide now, a server settles the
- * change later.
- * @returns whether the new set is in use
+ * Completes or rolls back a failed change, as the old set decides. If the old set cannot decide now, a server recovers
+ * the change later.
+ * @returns Whether the new set is in use.
  */
 const endFailed = async (context: ChangeContext): Promise<boolean> => {
 	const {node, change, brickDirectory} = context;
@@ -101,23 +105,23 @@ const endFailed = async (context: ChangeContext): Promise<boolean> => {
 		if (change === undefined) return await undoFounding(node, brickDirectory);
 		if (context.fenced) {
 			const word = await settlePatiently(node, change);
-			// Other servers have completed what was decided.
+			// `moved` after a decision means that other servers have completed the change.
 			return word === 'go' || (word === 'moved' && context.decided);
 		}
 		if (brickDirectory !== undefined) await dropBrick(node, brickDirectory);
 	} catch (error) {
-		node.ports.log(`not settled yet: ${describeError(error)}`);
+		node.ports.log(`cannot recover the change yet: ${describeError(error)}`);
 	}
 	return false;
 };
 
-/** How long, and how often, the acting node tries to settle a change that has failed. */
+/** Retry deadline and interval for the coordinator's own recovery. */
 const SETTLE_LIMIT_MS = 10_000;
 const SETTLE_POLL_MS = 500;
 
 /**
- * Repeats `settle` for some seconds: most changes fail because of a brick, which its hekafsd starts again, and other servers would
- * begin later.
+ * Retries `recoverChange` for a few seconds. Most changes fail because of a brick that is about to be restarted, and
+ * the other servers would start their recovery later.
  */
 const settlePatiently = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
 	const deadline = node.ports.now() + SETTLE_LIMIT_MS;
@@ -131,23 +135,26 @@ const settlePatiently = async (node: Node, change: SetChange): Promise<Word | 'm
 	}
 };
 
-/** If the mount in use is cut off before this change has reached the servers, another node has usually begun a change first. */
+/**
+ * Explains a mount that was disconnected before this change reached the servers. Usually another node's change came
+ * first.
+ */
 const overtaken = ({fenced}: ChangeContext, error: unknown): unknown => {
 	if (fenced || !isCutOff(error)) return error;
 	return new HekafsError(
 		'HEKAFS_BUSY',
-		'the config filesystem was cut off before the change began: another node changes the server set, or servers are gone',
+		'lost the connection to the config filesystem before the change began: another node is changing the server set, or servers are down',
 		{
 			cause: error,
-			remedy: 'Nothing was changed. Wait until `hfs_config status` says healthy, then try again.',
+			remedy: 'Nothing was changed. Wait until `hfs_config status` shows healthy, then try again.',
 		},
 	);
 };
 
-/** Errors of a mount that is cut off: by the fence of another change, or because servers are gone, when GlusterFS denies files that exist (ADR-0076). */
+/** Errors of a mount that is fenced by another change or has lost servers. ENOENT can then be spurious (ADR-0076). */
 const CUT_OFF: ReadonlySet<string> = new Set(['ENOTCONN', 'ESTALE', 'EIO', 'EROFS', 'ENOENT']);
 
-/** The system error may be the cause of one of ours. */
+/** Also checks the chain of causes, since a HekafsError may wrap the system error. */
 const isCutOff = (error: unknown): boolean =>
 	error instanceof Error &&
 	(CUT_OFF.has((error as NodeJS.ErrnoException).code ?? '') || isCutOff(error.cause));

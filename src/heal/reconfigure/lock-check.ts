@@ -1,26 +1,29 @@
-/** Keeps the result of the look at this node's locks before a change of the server set, for a hekafsd that takes over (ADR-0070, 0081). */
+/**
+ * Persists the lock check made before a change of the server set, for a hekafsd that takes over (ADR-0070, ADR-0081).
+ */
 import {rmSync} from 'node:fs';
 import path from 'node:path';
 import {type SetId} from '../../membership/ids.ts';
 import {readOrNothing} from '../../posix/process-status.ts';
 import {replaceFile} from '../../util/replace-file.ts';
 
-/** All locks of that generation were checked when the change to that set began. */
+/** Records that all locks of `generation` were checked when the change to the set `to` began. */
 export interface LockCheck {
 	readonly to: SetId;
 	readonly generation: number;
 }
 
 export interface KeptLockCheck {
-	/** Of the hekafsd before. */
+	/** The check saved by the previous hekafsd. */
 	readonly before: LockCheck | undefined;
-	/** Never throws: without the file, holders are told after a crash that their locks are lost. */
+	/** Never throws. Without the file, holders are notified after a crash that their locks are lost. */
 	keep(check: LockCheck): void;
 }
 
 /**
- * @param run the directory of `--run`
- * @param isTakeover false: generations are counted anew, so an old result is removed
+ * Opens the `locks-checked` file.
+ * @param run The `--run` directory.
+ * @param isTakeover If false, generations restart at 1, so a saved check is discarded.
  */
 export const keptLockCheck = (run: string, isTakeover: boolean): KeptLockCheck => {
 	const file = path.join(run, 'locks-checked');
@@ -32,7 +35,7 @@ export const keptLockCheck = (run: string, isTakeover: boolean): KeptLockCheck =
 			try {
 				replaceFile(file, `${check.to} ${check.generation}\n`);
 			} catch {
-				// The change goes on: this process knows the result.
+				// The change can proceed, because this process has the result in memory.
 			}
 		},
 	};

@@ -1,4 +1,4 @@
-/** Answers the requests of other nodes during a change of the server set; http/ has authenticated them. */
+/** Handles the requests of other nodes during a change of the server set. http/ has already authenticated them. */
 import {HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
@@ -19,7 +19,7 @@ import {
 	startServing,
 } from '../local-brick.ts';
 
-/** How long a request waits for its turn in `Node.exclusive`, behind a correction or another change. */
+/** How long a request waits in `ControllerState.runExclusive` behind a reconcile action or another change. */
 const TURN_WAIT_MS = 15_000;
 
 interface Request {
@@ -37,19 +37,21 @@ const requireOurs = (node: Node, set: ServerSet): void => {
 			'HEKAFS_REFUSED',
 			`this node belongs to the config filesystem ${ours}, not to ${set.filesystemId}`,
 			{
-				remedy: `Two config filesystems in one cluster: ${KEEP_ONE}`,
+				remedy: KEEP_ONE,
 			},
 		);
 	}
 };
 
 /**
- * Whether this node may serve its set again after a change was undone: only if it has heard of no newer set. The node that reports the end
- * of the change may have been away itself, and retired by force meanwhile. Then clients of the old set could write again (P1).
+ * Whether this node may serve its set again after a rollback, which requires that it knows of no newer set. The node
+ * that reports the rollback may itself have been down and forcibly retired, and clients of the old set could then
+ * write again (P1).
  */
 const mayServe = ({asked, heardEpoch, state}: Node): boolean =>
 	asked && heardEpoch <= (state?.set.epoch ?? 0);
 
+/** Every method throws HekafsError HEKAFS_REFUSED if the request is for a different filesystem. */
 export class PeerHandler {
 	readonly #node: Node;
 	readonly #nudge: () => void;
@@ -61,12 +63,13 @@ export class PeerHandler {
 		this.#allReady = allReady;
 	}
 
+	/** Prepares for a change by starting the next mount's thread, or defers the switchover if this node is idle. */
 	async announce({set, reason, from, turnMs}: Request): Promise<PeerResult> {
 		const node = this.#node;
 		requireOurs(node, set);
 		if (turnMs !== undefined && node.defer(set, reason, turnMs)) {
 			node.heardFrom = from;
-			node.ports.log(`another node changes the set: ${node.switching.why}`);
+			node.ports.log(`another node is changing the server set: ${node.switching.why}`);
 			this.#nudge();
 			return {defers: true};
 		}
@@ -74,28 +77,41 @@ export class PeerHandler {
 		return {};
 	}
 
+	/** Closes the gate and drains the mutations in flight. */
 	async switching({set, reason, from}: Request): Promise<Record<string, never>> {
 		requireOurs(this.#node, set);
 		this.#node.heardFrom = from;
-		this.#node.ports.log(`another node changes the set: ${reason}`);
+		this.#node.ports.log(`another node is changing the server set: ${reason}`);
 		await this.#node.closeForSwitch(set, reason);
 		return {};
 	}
 
+	/**
+	 * Confirms that this node is ready or, with `forAll`, that all nodes are.
+	 * @throws HekafsError HEKAFS_BUSY if one is not.
+	 */
 	async locks({set, forAll}: Request): Promise<Record<string, never>> {
 		requireOurs(this.#node, set);
 		await (forAll === true ? this.#allReady.requireForOther(set) : requireReady(this.#node));
 		return {};
 	}
 
-	/** Answers a question about a change. The vote is on the disk, and the request carried out, before the answer. */
+	/**
+	 * Votes on a change or runs one of its steps. The vote is persisted and the step is finished before this returns.
+	 * @throws HekafsError HEKAFS_REFUSED if this node is not a server of the old set; HEKAFS_BUSY if the change was
+	 *   rolled back.
+	 */
 	async change({change, question, reason, from}: ChangeRequest): Promise<Reply> {
 		const node = this.#node;
 		requireOurs(node, change.to);
 		if (!hasServer(change.from, node.self))
-			throw new HekafsError('HEKAFS_REFUSED', `this node is no config server of epoch ${change.from.epoch}`, {
-				remedy: 'Another change was quicker. Look with: hfs_config status',
-			});
+			throw new HekafsError(
+				'HEKAFS_REFUSED',
+				`this node is not a config server of epoch ${change.from.epoch}`,
+				{
+					remedy: 'Another change came first. Check `hfs_config status`.',
+				},
+			);
 		node.pendingHeardAtMs = node.ports.now();
 		node.heardFrom = from;
 		switch (question.kind) {
@@ -128,7 +144,7 @@ export class PeerHandler {
 		}
 	}
 
-	/** This node must have recorded the change before. */
+	/** Requires that this node has recorded the change. */
 	async #serve(change: SetChange, question: ChangeRequest['question']): Promise<Answer> {
 		const node = this.#node;
 		const {bricks} = node.ports;
@@ -138,24 +154,27 @@ export class PeerHandler {
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
-	/** Whether this node's brick blames the joining server, and whether this node can fill it. */
+	/** Confirms that the local brick blames the joining server and that this node can reach it for healing. */
 	async #marked(change: SetChange): Promise<Answer> {
 		const node = this.#node;
 		const joining = change.to.servers.find(server => server.uuid === change.subject);
 		if (joining !== undefined && !(await node.ports.bricks.reaches(joining)))
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`server ${node.self} can't connect to the new brick at ${joining.address}, port ${joining.port}`,
-				{remedy: `Open that port there for all members, then try again. docs/INSTALL.md lists the ports.`},
+				`server ${node.self} cannot connect to the new brick at ${joining.address}, port ${joining.port}`,
+				{
+					remedy:
+						'Open that port on the new server for all members, then try again. docs/INSTALL.md lists the ports.',
+				},
 			);
 		if (!(await node.ports.bricks.isMarked(this.#directoryServed(change), change.subject)))
 			throw new HekafsError('HEKAFS_BRICK_FAILED', `the new brick is not marked on server ${node.self}`, {
-				remedy: 'The change is undone; try again.',
+				remedy: 'The change was rolled back. Try again.',
 			});
 		return {kind: 'yes', accepted: node.state?.pending?.accepted ?? null};
 	}
 
-	/** The brick directory that takes part in the change. */
+	/** Returns the directory of the brick that takes part in the change. */
 	#directoryServed({to}: SetChange): string {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
@@ -163,13 +182,20 @@ export class PeerHandler {
 		return directory;
 	}
 
-	/** Does not wait for a turn of this node, which may itself be settling this change and waiting for the node that asks. */
+	/**
+	 * Avoids `runExclusive`, which could deadlock: this node may be recovering the same change and waiting for the
+	 * requester.
+	 */
 	async #answer(change: SetChange, ask: Ask): Promise<Answer> {
 		const answer = this.#node.vote(change, ask);
 		if (answer.kind === 'yes') await fence(this.#node);
 		return answer;
 	}
 
+	/**
+	 * Switches over to a decided set.
+	 * @throws HekafsError HEKAFS_MOUNT_FAILED; HEKAFS_BUSY if this node is busy or has not reclaimed its locks.
+	 */
 	async adopt({set}: Request): Promise<Record<string, never>> {
 		const node = this.#node;
 		requireOurs(node, set);
@@ -177,7 +203,7 @@ export class PeerHandler {
 		node.heardEpoch = Math.max(node.heardEpoch, set.epoch);
 		await node.exclusive(TURN_WAIT_MS, async () => {
 			const mounted = node.current?.set?.epoch ?? 0;
-			// A retired node is left to the loop, which also puts the brick aside.
+			// The controller handles a retired node, because it must also archive the brick.
 			if (mounted < set.epoch && (node.state?.brick == null || hasServer(set, node.self)))
 				await adopt(node, set);
 			node.switching.end();

@@ -1,4 +1,4 @@
-/** Plans the retirement of a config server: this node, or one that is dead. Pure. */
+/** Plans the retirement of a config server: either this node or a dead one. Pure. */
 import {type SetChange} from '../../membership/change.ts';
 import {epochOnWord, nextEpoch, type NodeUuid} from '../../membership/ids.ts';
 import {serverName, serverNames} from '../../membership/reasons.ts';
@@ -25,15 +25,15 @@ import {
 export interface RetireGoal {
 	readonly subject: NodeUuid;
 	/**
-	 * Whether the operator vouches that the machine is off for good (`--force`). Used only when the first of two servers is dead: the other
-	 * one has no quorum then, and can't decide otherwise.
+	 * `--force`: the operator asserts that the machine is permanently off. Applies only if the first of two servers is
+	 * dead, which leaves the other without quorum.
 	 */
 	readonly force: boolean;
 }
 
 /**
- * Refused for the last server, for a node that is no server, for a remote node that is alive, and while the other servers are not all up.
- * If the dead server is the first of two, `force` is needed.
+ * Plans a retirement. Refuses for the last server, a non-server, or a remote node that is alive, and unless all other
+ * servers are up. Retiring the dead first server of two requires `force`.
  */
 export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResult => {
 	const {subject} = request;
@@ -60,7 +60,7 @@ export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResu
 		) ??
 		nothingToHeal(o, {pendingAllowed: dead});
 	if (refusal !== undefined) return refusal;
-	// The operator's word counts only where the cluster can't know better.
+	// With a quorum, `--force` is unnecessary and ignored.
 	const change = changeOf(o, from, {subject, force: false});
 	const {to} = change;
 	return {
@@ -73,34 +73,35 @@ export const planRetire = (o: ClusterObservation, request: RetireGoal): PlanResu
 	};
 };
 
-/** The set that this node knew last, if it has two servers and has lost its quorum with `subject`. */
+/** Returns the last known set if it has two servers and lost its quorum with `subject`. */
 const halvedSet = (o: ClusterObservation, subject: NodeUuid): ServerSet | undefined => {
 	const set = o.state?.set;
 	const unsure = o.verdict === undefined || o.verdict.kind === 'unknown';
 	return unsure && set?.servers.length === 2 && set.servers[0]!.uuid === subject ? set : undefined;
 };
 
-/** A remote node that shows any sign of life has to leave by itself, since it may be writing. */
+/** A remote node that shows any sign of life may be writing, so it must retire itself. */
 const alive = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
 	if (subject === o.self.uuid) return undefined;
 	const answer = o.answers.get(subject);
 	const sign = o.up.has(subject)
 		? 'its brick is up'
 		: answer?.kind === 'report'
-			? 'its hekafsd answers'
+			? 'its hekafsd responds'
 			: answer?.kind === 'invalid' && answer.other === undefined
-				? `something answers at ${answer.address}`
+				? `something responds at ${answer.address}`
 				: undefined;
 	if (sign === undefined) return undefined;
 	return refuse(
-		`${nodeName(o, subject)} is alive (${sign}) and can't be retired from here`,
-		'Run `hfs_config retire` on that node; or stop its hekafsd first, if it will never serve again.',
+		`${nodeName(o, subject)} is alive (${sign}) and cannot be retired from here`,
+		'Run `hfs_config retire` on that node. Or, if it will never serve again, stop its hekafsd first.',
 	);
 };
 
 /**
- * Refuses while another node has a connection to the brick of `subject`. That server is only cut off from this node then, and what is written
- * there would be lost: no quorum decides. Nodes notice a lost server within seconds, hence HEKAFS_BUSY.
+ * Refuses while another node is connected to the brick of `subject`. That server is then only partitioned from this
+ * node, and its writes would be lost, since no quorum decides. Nodes detect a lost server within seconds, hence
+ * HEKAFS_BUSY.
  */
 const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
 	const witness = [...o.answers.values()].find(
@@ -109,21 +110,21 @@ const seenByOthers = (o: ClusterObservation, subject: NodeUuid): Refusal | undef
 	if (witness?.kind !== 'report') return undefined;
 	return refuse(
 		`${nodeName(o, subject)} is not down: ${nodeName(o, witness.report.node.uuid)} has a connection to its brick`,
-		'Mend the network between it and this node; it leaves the set with `hfs_config retire`, run there. Or stop its hekafsd first: the other nodes notice it within seconds.',
+		'Fix the network between that server and this node, then run `hfs_config retire` on that server. Or stop its hekafsd and try again in a few seconds.',
 		'HEKAFS_BUSY',
 	);
 };
 
 /**
- * Refuses while another node reports a newer epoch. This node's brick may lack changes then, so a server of that epoch has to come back
- * first.
+ * Refuses while another node reports a newer epoch. The local brick may then lack changes, so a server of that epoch
+ * must return first.
  */
 const newerKnown = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
 	for (const [uuid, answer] of o.answers) {
 		const set = answer.kind === 'report' ? answer.report.set : null;
 		if (set?.filesystemId === from.filesystemId && set.epoch > from.epoch)
 			return refuse(
-				`${nodeName(o, uuid)} knows epoch ${set.epoch}, this node only epoch ${from.epoch}: its copy may be older`,
+				`${nodeName(o, uuid)} knows epoch ${set.epoch}, but this node only epoch ${from.epoch}: its replica may be stale`,
 				`Start a config server of epoch ${set.epoch}: ${serverNames(set)}`,
 			);
 	}
@@ -131,27 +132,27 @@ const newerKnown = (o: ClusterObservation, from: ServerSet): Refusal | undefined
 };
 
 /**
- * Refuses while a member can't be asked. That member may serve a newer set, which was made while this node was away. If this node went on
- * alone with its old brick, two sets would take writes (P1).
+ * Refuses while a member is unreachable. That member may serve a newer set, created while this node was down. If this
+ * node continued alone with its old brick, two sets would take writes (P1).
  */
 const unheard = (o: ClusterObservation, subject: NodeUuid): Refusal | undefined => {
 	if (o.members === null)
 		return refuse(
-			'the members of the cluster are not known, and one of them may know a newer server set',
-			'gluster peer status has to work on this node: start glusterd.',
+			'cannot list the members of the cluster, and one of them may know a newer server set',
+			'Start glusterd on this node, and check that `gluster peer status` works.',
 		);
 	const silent = silentMembers(o, [subject]);
 	if (silent.length === 0) return undefined;
 	return refuse(
-		`these members can't be asked, and one of them may know a newer server set: ${silent.join(', ')}`,
-		'Start hekafsd there and look at: gluster peer status; a machine that is gone for good leaves the cluster with: gluster peer detach HOST force',
+		`unreachable members may know a newer server set: ${silent.join(', ')}`,
+		'Start hekafsd on them and check `gluster peer status`. To remove a machine that is permanently lost, run: gluster peer detach HOST force',
 		'HEKAFS_PEER_UNREACHABLE',
 	);
 };
 
 /**
- * Of two servers the first is dead, and GlusterFS gives the other no quorum. So there is no lock to take, and no mount to look through.
- * Only an operator can know that the first server is off, and not merely cut off and still in use.
+ * Plans the retirement of the dead first server of two. The other has no quorum, so there is no lock to take and no
+ * mount to probe. Only the operator can know that the first server is off and not merely partitioned.
  */
 const planWithoutQuorum = (
 	o: ClusterObservation,
@@ -167,13 +168,13 @@ const planWithoutQuorum = (
 		);
 	if (o.state?.brick == null)
 		return refuse(
-			"this node's brick directory is not known, so the copy that is left can't be served",
-			'Restore state.json in its state directory from a backup.',
+			'this node has no record of its brick directory, so the remaining replica cannot be served',
+			'Restore state.json in the state directory from a backup.',
 			'HEKAFS_STATE_INVALID',
 		);
 	if (!force)
 		return refuse(
-			`without ${dead} there is no quorum, and from here it can't be told whether it is dead or only cut off; if it is alive, writes made there would be lost`,
+			`without ${dead} there is no quorum, and this node cannot tell whether that server is dead or only partitioned; if it is alive, writes made there would be lost`,
 			`If that machine is off and will never come back: hfs_config retire ${subject} --force`,
 		);
 	const change = changeOf(o, from, {subject, force});
@@ -213,7 +214,7 @@ const lastServer = (set: ServerSet): Refusal | undefined =>
 	set.servers.length > 1
 		? undefined
 		: refuse(
-				'the last config server can not be retired: the configuration would be gone',
+				'cannot retire the last config server: the configuration would be lost',
 				'Make another node a config server first: run `hfs_config serve` there.',
 			);
 

@@ -1,4 +1,6 @@
-/** Plans `hfs_config serve`: founds a filesystem if there is none, else joins it. Pure. */
+/**
+ * Plans `hfs_config serve`, which bootstraps a filesystem if there is none and otherwise joins its server set. Pure.
+ */
 import {type SetChange} from '../../membership/change.ts';
 import {type FilesystemId, FIRST_EPOCH, nextEpoch} from '../../membership/ids.ts';
 import {claimsCluster} from '../../membership/peer-answer.ts';
@@ -24,19 +26,21 @@ import {
 } from './plan.ts';
 
 interface FoundRequest {
-	/** A new random UUID, used unless this node has begun founding before. */
+	/** A new random UUID. Ignored if an interrupted bootstrap already chose one. */
 	readonly newFilesystemId: FilesystemId;
-	/** Whether the operator vouches that no peer belongs to a filesystem that this node should join (`--found`). */
+	/** `--found`: the operator asserts that no peer has a filesystem that this node should join. */
 	readonly found: boolean;
 }
 
-/** A node that belongs to a filesystem joins. Only a node that belongs to none may found one, and only when no other node has one. */
+/** Plans a join if this node belongs to a filesystem, otherwise a bootstrap. */
 export const planServe = (o: ClusterObservation, request: FoundRequest): PlanResult =>
 	o.verdict?.kind === 'agreed' || (o.state !== undefined && !o.state.founding)
 		? planJoin(o)
 		: planFound(o, request);
 
-/** Refused unless the set is verified, all servers are up and can be reached, nothing is pending, and the servers know this node. */
+/**
+ * Plans a join. Refuses unless the set is verified, all servers are up and know this node, and no heals are pending.
+ */
 export const planJoin = (o: ClusterObservation): PlanResult => {
 	const from = agreedSet(o);
 	if ('kind' in from) return from;
@@ -65,7 +69,7 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 			{kind: 'lock'},
 			{kind: 'requireHealthy', except: undefined},
 			{kind: 'writeChange', change},
-			// These steps come first, since writers need not wait for them.
+			// These steps precede `closeGate`, so that writers do not wait for them.
 			{kind: 'prepareBrick'},
 			{kind: 'announce', members},
 			{kind: 'closeGate'},
@@ -90,21 +94,24 @@ export const planJoin = (o: ClusterObservation): PlanResult => {
 
 const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
 	if (hasServer(from, o.self.uuid))
-		return refuse('this node is a config server already', 'Look with: hfs_config status');
+		return refuse(
+			'this node is already a config server',
+			'Run `hfs_config status` to list the config servers.',
+		);
 	if (from.servers.length >= MAX_SERVERS)
 		return refuse(
-			`there are ${from.servers.length} config servers already`,
+			`there are already ${from.servers.length} config servers, which is the maximum`,
 			'Retire one first; three are recommended.',
 		);
 	if (o.members === null)
 		return refuse(
-			'the members of the cluster are not known, so they could not be told of the change',
-			'Start glusterd, and look at: gluster peer status',
+			'cannot list the members of the cluster, so they cannot be notified of the change',
+			'Start glusterd on this node, and check that `gluster peer status` works.',
 		);
 	if (o.state?.brick != null)
 		return refuse(
-			`the brick of this node's earlier service, ${o.state.brick.directory}, has not been moved aside yet`,
-			'That happens by itself within seconds; then try again.',
+			`this node's previous brick ${o.state.brick.directory} has not been archived yet`,
+			'hekafsd archives it within seconds. Then try again.',
 			'HEKAFS_BUSY',
 		);
 	return (
@@ -115,7 +122,7 @@ const refusalOf = (o: ClusterObservation, from: ServerSet): Refusal | undefined 
 	);
 };
 
-/** The servers must know this node: otherwise the other nodes would not find it. */
+/** A server must list this node as a member, or the other nodes would not find it. */
 const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undefined => {
 	const known = from.servers.some(server => {
 		const answer = o.answers.get(server.uuid);
@@ -126,15 +133,17 @@ const knownToServers = (o: ClusterObservation, from: ServerSet): Refusal | undef
 		: refuse(
 				`none of the config servers (${serverNames(from)}) knows this node ${o.self.uuid} as a member`,
 				`Run on one of them: gluster peer probe ${o.self.address}`,
-				// They hear of a new member some seconds after the probe.
+				// The servers learn of a new member a few seconds after `gluster peer probe`.
 				'HEKAFS_BUSY',
 			);
 };
 
 const ALONE =
-	'This node is alone in its cluster, so it founds a filesystem of its own. It can still join another cluster with `hfs_config join`, as long as nobody has written to this filesystem.';
+	'This node has no peers, so it bootstraps its own filesystem. It can still join another cluster with `hfs_config join`, as long as nothing has been written to this filesystem.';
 
-/** Refused when there is a filesystem, or may be one. A founding that was cut off begins again with the same id. */
+/**
+ * Plans a bootstrap. Refuses if a filesystem exists or may exist. An interrupted bootstrap restarts with the same ID.
+ */
 export const planFound = (o: ClusterObservation, {newFilesystemId, found}: FoundRequest): PlanResult => {
 	const refusal = existing(o) ?? (found ? undefined : (unjoined(o) ?? unasked(o)));
 	if (refusal !== undefined) return refusal;
@@ -163,17 +172,17 @@ const existing = (o: ClusterObservation): Refusal | undefined => {
 	const {state, self} = o;
 	if (o.verdict?.kind === 'agreed' || (state !== undefined && !state.founding))
 		return state !== undefined && hasServer(state.set, self.uuid)
-			? refuse('this node is a config server already', 'Look with: hfs_config status')
+			? refuse('this node is already a config server', 'Run `hfs_config status` to list the config servers.')
 			: refuse(
-					`this node belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'} already`,
-					'`hfs_config serve` makes it a server of that one, as soon as that is mounted: hfs_config status',
+					`this node already belongs to the config filesystem ${state?.filesystemId ?? 'that it has mounted'}`,
+					'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
 				);
 	for (const [uuid, answer] of o.answers) {
 		const id = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if (id !== null && id !== state?.filesystemId)
 			return refuse(
-				`there is a config filesystem already: node ${nodeName(o, uuid)} belongs to ${id}`,
-				'Wait until this node has mounted it (hfs_config status); then `hfs_config serve` joins it.',
+				`a config filesystem already exists: node ${nodeName(o, uuid)} belongs to ${id}`,
+				'Wait until `hfs_config status` shows that filesystem as mounted, then run `hfs_config serve` to become one of its servers.',
 				'HEKAFS_BUSY',
 			);
 	}
@@ -191,14 +200,13 @@ const unjoined = (o: ClusterObservation): Refusal | undefined => {
 	);
 };
 
-/** A node that can't be asked may belong to a filesystem; then the one founded here would be the second. */
+/** An unreachable node may have a filesystem, in which case this bootstrap would create a second one. */
 const unasked = (o: ClusterObservation): Refusal | undefined => {
-	const remedy =
-		'Start what is missing; or, if you know that there is no config filesystem yet: hfs_config serve --found';
+	const remedy = 'Or, if you are sure that no config filesystem exists yet, run: hfs_config serve --found';
 	if (o.members === null)
 		return refuse(
-			'the members of the cluster are not known, and one of them may have a config filesystem',
-			`gluster peer status has to work. ${remedy}`,
+			'cannot list the members of the cluster, and one of them may have a config filesystem',
+			`Start glusterd on this node, and check that \`gluster peer status\` works. ${remedy}`,
 		);
 	const hasAnswered = ({uuid}: Member): boolean => {
 		const answer = o.answers.get(uuid);
@@ -210,7 +218,7 @@ const unasked = (o: ClusterObservation): Refusal | undefined => {
 	];
 	if (silent.length === 0) return undefined;
 	return refuse(
-		`nobody who answers has a config filesystem, but these members can't be asked: ${silent.join(', ')}`,
-		remedy,
+		`no reachable member has a config filesystem, but some members are unreachable: ${silent.join(', ')}`,
+		`Start hekafsd on them. ${remedy}`,
 	);
 };

@@ -1,6 +1,6 @@
 /**
- * The parts of a change of the server set: the steps as data, what a planner looks at, and what it answers; then the conditions and last
- * steps that several changes have in common. Pure. The lists of steps are in plan-serve.ts and plan-retire.ts; execute.ts runs them.
+ * What the planners of a server set change share: the step types, their input and result, common preconditions, and
+ * the final steps. The step lists are in plan-serve.ts and plan-retire.ts; execute.ts runs them. Pure.
  */
 import {type HekafsErrorCode} from '../../errors.ts';
 import {type ChangeIntent, type SetChange} from '../../membership/change.ts';
@@ -8,90 +8,98 @@ import {type NodeUuid} from '../../membership/ids.ts';
 import {type Marker, type SetRecord} from '../../membership/marker.ts';
 import {type NodeState} from '../../membership/node-state.ts';
 import {type PeerAnswer} from '../../membership/peer-answer.ts';
-import {KEEP_ONE, serverName} from '../../membership/reasons.ts';
+import {describePendingHeals, describeSplitBrain, KEEP_ONE, serverName} from '../../membership/reasons.ts';
 import {type Member, type StatusReport} from '../../membership/report.ts';
 import {type Server, type ServerSet} from '../../membership/server-set.ts';
 import {type Verdict} from '../../membership/verdict.ts';
 import {attemptAbove} from '../../membership/vote.ts';
 
-/** One thing to do, without choices. All steps use the old and the new set of their plan. */
+/** One unconditional step. Every step refers to the old and new set of its plan. */
 export type Step =
-	/** Takes the cluster's lock, through the mount in use. */
+	/** Takes the cluster lock through the current mount. */
 	| {readonly kind: 'lock'}
 	| {readonly kind: 'unlock'}
 	/**
-	 * Looks again, now under the lock: all servers are up, nothing is pending, there is no split brain. `except`: a dead server that
-	 * leaves.
+	 * Checks again under the lock that all servers are up and healed, without split brain. `except` is a dead server
+	 * that leaves.
 	 */
 	| {readonly kind: 'requireHealthy'; readonly except: NodeUuid | undefined}
 	| {readonly kind: 'writeChange'; readonly change: ChangeIntent}
 	| {readonly kind: 'removeChange'}
-	/** Writers wait from here on, instead of being refused. */
+	/** From here on, writers wait instead of being refused. */
 	| {readonly kind: 'closeGate'}
 	| {readonly kind: 'announce'; readonly members: readonly NodeUuid[]}
 	| {readonly kind: 'tellMembersSwitching'; readonly members: readonly NodeUuid[]}
-	/** Makes a new, empty brick directory on this node. An old one is moved aside, never reused. */
+	/** Creates an empty brick directory on this node. An old one is archived, never reused. */
 	| {readonly kind: 'prepareBrick'}
-	/** Each server records the change and stops its brick, before any brick is started again (the fence, P1). */
+	/** The fence (P1): each server records the change and stops its brick, before any brick is restarted. */
 	| {readonly kind: 'prepareServers'; readonly servers: readonly NodeUuid[]}
-	/** Starts existing bricks under the name of the new set. `fresh`: this node's new brick, too; no node mounts it before it is marked. */
+	/**
+	 * Starts the bricks under the new set's name. `fresh` includes this node's new brick, which no node mounts until it
+	 * is marked.
+	 */
 	| {readonly kind: 'startBricks'; readonly servers: readonly NodeUuid[]; readonly fresh: boolean}
-	/** Looks again behind the fence: none of these servers, the leaving one included, lacks anything that another one has (P2). */
+	/**
+	 * Checks behind the fence that none of these servers, including the leaving one, lacks data that another has (P2).
+	 */
 	| {readonly kind: 'requireHealed'; readonly servers: readonly NodeUuid[]}
 	/**
-	 * Marks the new brick to be healed, before any ordinary mount of the new set exists, which would show an empty root (docs/GLUSTER.md).
-	 * Each of the servers confirms the mark on its own brick.
+	 * Marks the new brick for healing, and has each server confirm the mark. This must precede any ordinary mount of the
+	 * new set, which would show an empty root (docs/GLUSTER.md).
 	 */
 	| {readonly kind: 'markNewBrick'; readonly servers: readonly NodeUuid[]}
-	/** Mounts the new set beside the old one, not yet for users. */
+	/** Mounts the new set alongside the old one, for internal use only. */
 	| {readonly kind: 'mountMaintenance'; readonly need: 'all' | 'quorum'}
-	/** The servers of the old set decide for the new one: from here on the change only goes forward. */
+	/** The servers of the old set vote for the new one. After this step the change can only be completed. */
 	| {readonly kind: 'decide'; readonly servers: readonly NodeUuid[]}
 	| {readonly kind: 'writeRecord'; readonly record: SetRecord}
 	| {readonly kind: 'writeMarker'; readonly marker: Marker}
 	| {readonly kind: 'removeMarker'; readonly uuid: NodeUuid}
-	/** Removes all markers but those of the set, and writes missing ones: the remaining server may have missed some changes of markers. */
+	/** Makes the markers match the set, because the remaining server may have missed earlier changes to them. */
 	| {readonly kind: 'matchMarkers'; readonly set: ServerSet}
 	/**
-	 * Gives the new mount to the overlay once its markers agree. At the same time the members are told to mount the new set. `areAll`:
-	 * whether `members` are all other nodes of the cluster.
+	 * Verifies the new mount and hands it to the overlay, while the members are notified to switch over too.
+	 * `includesAll` is true if `members` are all other nodes of the cluster.
 	 */
 	| {readonly kind: 'adopt'; readonly members: readonly NodeUuid[]; readonly areAll?: boolean}
-	/** Moves this node's brick out of the way, keeping what is in it (P7). */
+	/** Archives this node's brick with its content (P7). */
 	| {readonly kind: 'setBrickAside'; readonly directory: string};
 
-/** The planners' input: this node, the reports of other nodes, and the look through its mount. */
+/** The planners' input: this node's state, the peers' reports, and the latest probe. */
 export interface ClusterObservation {
 	/** ISO 8601, for records. */
 	readonly now: string;
 	/** This node as a server: its brick's port, and the address by which the others reach it. */
 	readonly self: Server;
 	readonly state: NodeState | undefined;
-	/** The other nodes; null while they are not known. */
+	/** The other nodes; null while unknown. */
 	readonly members: readonly Member[] | null;
-	/** Peers that glusterd lists without their UUID yet: members that can't be asked. */
+	/** Peers that glusterd lists without a UUID, and that therefore cannot be polled. */
 	readonly unidentified?: readonly string[] | undefined;
-	/** The answers of the other nodes. A node that is missing here was not asked, which counts as silence. */
+	/** The poll results. A node without an entry counts as unreachable. */
 	readonly answers: ReadonlyMap<NodeUuid, PeerAnswer>;
-	/** `agreed`, or `unknown` with the reasons why the set is not verified. Undefined: this node belongs to no filesystem. */
+	/**
+	 * `agreed`, or `unknown` with the reasons why the set is not verified. Undefined if this node belongs to no
+	 * filesystem.
+	 */
 	readonly verdict: Verdict | undefined;
-	/** Servers whose bricks the mount in use is connected to or, when that mount fails, whose bricks take connections. */
+	/** The servers to which the current mount is connected or, if the mount fails, whose bricks accept connections. */
 	readonly up: ReadonlySet<NodeUuid>;
-	/** Null while they can't be counted; they are counted again under the lock. */
+	/** Null if not counted. Heals are counted again under the lock. */
 	readonly heals: StatusReport['heals'];
 }
 
 export interface Plan {
 	readonly kind: 'plan';
-	/** Undefined when the filesystem is founded. */
+	/** Undefined for a bootstrap. */
 	readonly from: ServerSet | undefined;
 	readonly to: ServerSet;
-	/** The change on which the servers of the old set decide; undefined when the filesystem is founded. */
+	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
 	readonly steps: readonly Step[];
-	/** With `serve --found`: bootstrapping goes on whatever untrusted peers claim. */
+	/** With `serve --found`: bootstrap regardless of what untrusted peers claim. */
 	readonly ignoresPeers?: boolean;
-	/** Warnings for the operator; the change is made all the same. */
+	/** Shown to the operator; they do not stop the change. */
 	readonly warnings: readonly string[];
 }
 
@@ -104,6 +112,7 @@ export interface Refusal {
 
 export type PlanResult = Plan | Refusal;
 
+/** Creates a planner's refusal, which the coordinator throws as a HekafsError. */
 export const refuse = (
 	message: string,
 	remedy: string,
@@ -111,11 +120,11 @@ export const refuse = (
 ): Refusal => ({kind: 'refused', code, message, remedy});
 
 const list = (uuids: readonly NodeUuid[], nameOf: NameOf): string =>
-	uuids.length === 0 ? 'nobody' : uuids.map(nameOf).join(', ');
+	uuids.length === 0 ? 'none' : uuids.map(nameOf).join(', ');
 
 export type NameOf = (uuid: NodeUuid) => string;
 
-/** Names the nodes of a plan by their addresses, for people. */
+/** Returns a formatter that names the nodes of a plan by address, or by UUID if no address is known. */
 export const namesIn = ({members}: Pick<ClusterObservation, 'members'>, {from, to}: Plan): NameOf => {
 	const names = new Map<NodeUuid, string | undefined>([
 		...(members ?? []).map(({uuid, addresses}) => [uuid, addresses[0]] as const),
@@ -124,43 +133,46 @@ export const namesIn = ({members}: Pick<ClusterObservation, 'members'>, {from, t
 	return uuid => names.get(uuid) ?? uuid;
 };
 
-/** One sentence for `hfs_config plan` and the log. @param nameOf how a node is called; its UUID unless given */
+/**
+ * Describes a step for `hfs_config plan`, progress output and the log.
+ * @param formatNode Names a node. Default: its UUID.
+ */
 export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string => {
 	switch (step.kind) {
 		case 'lock':
-			return 'take the lock of the cluster, so that no other node changes the set meanwhile';
+			return 'acquire the cluster lock';
 		case 'unlock':
-			return 'release the lock of the cluster';
+			return 'release the cluster lock';
 		case 'requireHealthy':
 			return step.except === undefined
-				? 'make sure that all servers are up and nothing is waiting to be healed'
-				: `make sure that all servers but ${nameOf(step.except)} are up and there is no split brain`;
+				? 'check that all servers are up and no heals are pending'
+				: `check that all servers except ${nameOf(step.except)} are up and there is no split brain`;
 		case 'writeChange':
-			return `write down that epoch ${step.change.to.epoch} is about to begin`;
+			return `write the change intent for epoch ${step.change.to.epoch}`;
 		case 'removeChange':
-			return 'remove the note that a change is under way';
+			return 'remove the change intent';
 		case 'closeGate':
-			return 'let writers on this node wait';
+			return 'pause writes on this node';
 		case 'announce':
-			return `have all nodes make ready for the change: this one, ${list(step.members, nameOf)}`;
+			return `announce the change to the other nodes: ${list(step.members, nameOf)}`;
 		case 'tellMembersSwitching':
-			return `tell the other nodes to let writers wait: ${list(step.members, nameOf)}`;
+			return `pause writes on the other nodes: ${list(step.members, nameOf)}`;
 		case 'prepareBrick':
-			return 'make a new, empty brick directory on this node';
+			return 'create an empty brick directory on this node';
 		case 'prepareServers':
-			return `write the change down on ${list(step.servers, nameOf)} and stop their bricks`;
+			return `record the change and stop the brick on ${list(step.servers, nameOf)}`;
 		case 'startBricks':
 			return step.servers.length === 0
 				? "start this node's new brick"
-				: `start the bricks of ${list(step.servers, nameOf)}${step.fresh ? ' and the new one of this node' : ''} under the name of the new set, which cuts off clients of the old one`;
+				: `start the ${step.servers.length === 1 ? 'brick' : 'bricks'} on ${list(step.servers, nameOf)}${step.fresh ? " and this node's new brick" : ''} for the new set, which fences clients of the old set`;
 		case 'requireHealed':
-			return `make sure that nothing waits to be healed among ${list(step.servers, nameOf)}`;
+			return `check that no heals are pending on ${list(step.servers, nameOf)}`;
 		case 'markNewBrick':
-			return `mark the new brick as empty on ${list(step.servers, nameOf)}, so that it is filled from there`;
+			return `mark the new brick for healing from ${list(step.servers, nameOf)}`;
 		case 'mountMaintenance':
-			return 'mount the new set beside the old one, not yet for users';
+			return 'mount the new server set for maintenance';
 		case 'decide':
-			return `let the servers of the old set decide for the new one: ${list(step.servers, nameOf)}`;
+			return `commit the change by a vote of ${list(step.servers, nameOf)}`;
 		case 'writeRecord':
 			return `record epoch ${step.record.set.epoch} with ${list(
 				step.record.set.servers.map(s => s.uuid),
@@ -171,20 +183,20 @@ export const describeStep = (step: Step, nameOf: NameOf = uuid => uuid): string 
 		case 'removeMarker':
 			return `remove the marker of ${nameOf(step.uuid)}`;
 		case 'matchMarkers':
-			return `make the markers those of ${list(
+			return `update the markers to match ${list(
 				step.set.servers.map(s => s.uuid),
 				nameOf,
 			)}`;
 		case 'adopt':
-			return `verify the new mount against its markers and switch to it; tell the other nodes to mount the new set: ${list(step.members, nameOf)}`;
+			return `verify the new mount and switch over${step.members.length === 0 ? '' : `, together with ${list(step.members, nameOf)}`}`;
 		case 'setBrickAside':
-			return `move this node's old brick ${step.directory} aside`;
+			return `archive this node's old brick ${step.directory}`;
 	}
 };
 
-const LOOK = 'Look with: hfs_config status';
+const LOOK = 'Run `hfs_config status` for details.';
 
-/** A node for people: its first address, if it has one, and its UUID. */
+/** Formats a node as its first address and UUID, or as the UUID alone if it has no address. */
 export const nodeName = (o: ClusterObservation, uuid: NodeUuid): string => {
 	const address =
 		o.members?.find(m => m.uuid === uuid)?.addresses[0] ??
@@ -192,13 +204,15 @@ export const nodeName = (o: ClusterObservation, uuid: NodeUuid): string => {
 	return address === undefined ? uuid : serverName({uuid, address});
 };
 
-/** The nodes to tell about a change: those that answer. The fence cuts off the others, which follow when they are back. */
+/**
+ * Lists the nodes to notify of a change: those that respond. The others are fenced, and switch over when they return.
+ */
 export const listeners = (o: ClusterObservation): readonly NodeUuid[] =>
 	[...o.answers]
 		.filter(([uuid, answer]) => answer.kind === 'report' && uuid !== o.self.uuid)
 		.map(([uuid]) => uuid);
 
-/** The members that did not answer with a report, by name, without those in `except`. Peers that have not joined do not count. */
+/** Names the members that returned no report, apart from `except`. Peers that have not joined are ignored. */
 export const silentMembers = (o: ClusterObservation, except: readonly NodeUuid[] = []): readonly string[] =>
 	(o.members ?? [])
 		.filter(
@@ -207,36 +221,36 @@ export const silentMembers = (o: ClusterObservation, except: readonly NodeUuid[]
 		)
 		.map(({uuid}) => nodeName(o, uuid));
 
-/** Whether every node of the cluster has answered with a report. */
+/** Whether every member returned a report. */
 export const allAnswer = (o: ClusterObservation): boolean =>
 	o.members !== null && silentMembers(o).length === 0;
 
-/** The set in use, verified; or why there is none. */
+/** Returns the current set if it is verified, otherwise a refusal. */
 export const agreedSet = (o: ClusterObservation): ServerSet | Refusal => {
 	if (o.verdict?.kind === 'agreed') return o.verdict.set;
 	const [reason] = o.verdict?.reasons ?? [];
 	return refuse(
-		`the server set can be changed only while it is verified: ${reason?.text ?? 'the config filesystem is not mounted on this node'}`,
+		`cannot change the server set until it is verified: ${reason?.text ?? 'the config filesystem is not mounted on this node'}`,
 		reason?.remedy ?? LOOK,
-		// Another node's change, which passes.
+		// Another node's change is transient, so the caller should retry.
 		reason?.code === 'changing' ? 'HEKAFS_BUSY' : undefined,
 	);
 };
 
-/** Two filesystems in one cluster: nothing is changed until there is one. */
+/** Refuses if a peer belongs to a different filesystem. */
 export const oneFilesystem = (o: ClusterObservation, set: ServerSet): Refusal | undefined => {
 	for (const [uuid, answer] of o.answers) {
 		const other = answer.kind === 'report' ? answer.report.filesystemId : null;
 		if (other !== null && other !== set.filesystemId)
 			return refuse(
-				`node ${nodeName(o, uuid)} belongs to the config filesystem ${other}, this one to ${set.filesystemId}`,
-				`Two config filesystems in one cluster: ${KEEP_ONE}`,
+				`node ${nodeName(o, uuid)} belongs to the config filesystem ${other}, but this node belongs to ${set.filesystemId}`,
+				KEEP_ONE,
 			);
 	}
 	return undefined;
 };
 
-/** Whether all bricks are connected, and each of the other servers has a hekafsd that can restart its brick. */
+/** Refuses unless each server's brick is connected and its hekafsd, which must restart the brick, is reachable. */
 export const allServing = (o: ClusterObservation, servers: readonly Server[]): Refusal | undefined => {
 	for (const server of servers) {
 		const answer = o.answers.get(server.uuid);
@@ -244,72 +258,71 @@ export const allServing = (o: ClusterObservation, servers: readonly Server[]): R
 		if (!isUp && (server.uuid === o.self.uuid || answer?.kind === 'report'))
 			return refuse(
 				`the brick of config server ${serverName(server)} is down`,
-				'Its hekafsd starts it again: wait until `hfs_config status` says healthy; until then it says what is wrong.',
+				'Its hekafsd restarts the brick. Wait until `hfs_config status` shows healthy, or follow the advice shown there.',
 				'HEKAFS_BUSY',
 			);
 		if (!isUp)
 			return refuse(
 				`config server ${serverName(server)} is down`,
-				`Start hekafsd there, or retire a server that will never come back with: hfs_config retire ${server.uuid}`,
+				`Start hekafsd on ${server.address}. If that server is permanently lost, run: hfs_config retire ${server.uuid}`,
 			);
 		if (server.uuid !== o.self.uuid && answer?.kind !== 'report')
 			return refuse(
-				`hekafsd on config server ${serverName(server)} can't be asked: ${answer?.problem ?? 'it is not among the members of this cluster'}`,
-				'It has to restart its brick for the new set: start hekafsd there, and look at: gluster peer status',
+				`cannot reach hekafsd on config server ${serverName(server)}: ${answer?.problem ?? 'the server is not a member of this cluster'}`,
+				'Start hekafsd on that server and check `gluster peer status`. Every server must restart its brick for the new set.',
 				'HEKAFS_PEER_UNREACHABLE',
 			);
 	}
 	return undefined;
 };
 
-/** @param pendingAllowed for a dead server that leaves: the heals that wait for it can't be told from others */
+export const SPLIT_BRAIN_REMEDY = 'Resolve the split brain first; `hfs_config status` shows how.';
+export const PENDING_HEALS_REMEDY =
+	'The servers heal automatically. Wait until `hfs_config status` shows healthy, then try again.';
+
+/**
+ * Refuses while files are in split brain or heals are pending.
+ * @param pendingAllowed Set when a dead server leaves, since its pending heals cannot be distinguished from others.
+ */
 export const nothingToHeal = (
 	{heals}: ClusterObservation,
 	{pendingAllowed}: {readonly pendingAllowed: boolean},
 ): Refusal | undefined => {
 	if (heals === null) return undefined;
-	if (heals.splitBrain > 0)
-		return refuse(
-			`${heals.splitBrain} files are in split brain`,
-			'Choose a version of each first; `hfs_config status` says how.',
-		);
+	if (heals.splitBrain > 0) return refuse(describeSplitBrain(heals.splitBrain), SPLIT_BRAIN_REMEDY);
 	if (heals.pending > 0 && !pendingAllowed)
-		return refuse(
-			`${heals.pending} heals are pending`,
-			'Servers heal each other by themselves: wait until `hfs_config status` says healthy, then try again.',
-			'HEKAFS_BUSY',
-		);
+		return refuse(describePendingHeals(heals.pending), PENDING_HEALS_REMEDY, 'HEKAFS_BUSY');
 	return undefined;
 };
 
-/** Warnings about the size of a set. */
+/** Returns warnings about the fault tolerance of a set of this size. */
 export const sizeWarnings = (set: ServerSet): readonly string[] => {
 	const n = set.servers.length;
-	if (n === 1) return ['One config server: its disk is the only copy. Three are recommended.'];
+	if (n === 1) return ['One config server: its disk holds the only replica. Three are recommended.'];
 	if (n === 2)
 		return [
-			`Two config servers: without ${serverName(set.servers[0]!)} nothing can be written or read. Three are recommended.`,
+			`Two config servers: writes stop if ${serverName(set.servers[0]!)} fails, and reads then come from each node's mirror. Three are recommended.`,
 		];
-	return n % 2 === 0 ? [`${n} config servers survive no more failures than ${n - 1}.`] : [];
+	return n % 2 === 0 ? [`${n} config servers tolerate no more failures than ${n - 1}.`] : [];
 };
 
-/** An attempt number above all earlier ones from this set that are known. */
+/** Returns an attempt number above all known attempts to change this set. */
 export const nextAttempt = (o: ClusterObservation): number => {
 	const reported = [...o.answers.values()].map(a => (a.kind === 'report' ? (a.report.closed ?? 0) : 0));
 	return attemptAbove(Math.max(o.state?.closed ?? 0, ...reported), o.self.uuid);
 };
 
-/** How a change is completed after the decision: by the node that began it, or by a server that settles it. */
+/** Parameters for completing a decided change, by its coordinator or by a server that recovers it. */
 export interface Completion {
-	/** The node that completes it. */
+	/** The node that completes the change. */
 	readonly by: NodeUuid;
 	/** ISO 8601. */
 	readonly now: string;
-	/** The nodes to tell. */
+	/** The nodes to notify. */
 	readonly members: readonly NodeUuid[];
 	/** Whether `members` are all other nodes of the cluster. */
 	readonly areAll?: boolean;
-	/** The brick of the node that completes it, when there is one. */
+	/** The brick directory of the completing node, if it has one. */
 	readonly brick: string | undefined;
 }
 
@@ -321,7 +334,7 @@ const recordOf = ({kind, to, subject, forced}: SetChange, {by, now}: Completion)
 	...(kind === 'retire' && forced ? {givenUp: subject} : {}),
 });
 
-/** Writes record and markers, and has all nodes mount the new set. Each step may have been done before. */
+/** Lists the steps that write the record and markers and switch all nodes over. Each step is idempotent. */
 export const stepsAfterDecision = (change: SetChange, completion: Completion): readonly Step[] => {
 	const {kind, to, subject, forced} = change;
 	const joined = to.servers.find(server => server.uuid === subject);
@@ -337,7 +350,8 @@ export const stepsAfterDecision = (change: SetChange, completion: Completion): r
 				? {kind: 'matchMarkers', set: to}
 				: {kind: 'removeMarker', uuid: subject},
 		{kind: 'removeChange'},
-		// Before this node adopts the set and so forgets the change: after a crash, the brick to put aside must still be known.
+		// Must precede the switchover, which clears the pending change: after a crash, the brick to archive must still be
+		// known.
 		...(kind === 'retire' && subject === by && brick !== undefined
 			? [{kind: 'setBrickAside', directory: brick} as const]
 			: []),
@@ -346,7 +360,7 @@ export const stepsAfterDecision = (change: SetChange, completion: Completion): r
 	];
 };
 
-/** Completes a change that was decided and then cut off. A quorum of the new set is enough. */
+/** Lists the steps that complete a decided but interrupted change. They need only a quorum of the new set. */
 export const planCompletion = (change: SetChange, completion: Completion): readonly Step[] => [
 	{kind: 'mountMaintenance', need: 'quorum'},
 	...stepsAfterDecision(change, completion),

@@ -1,4 +1,4 @@
-/** Ends a change that was cut off or has failed: completes it if the old set has decided for the new one, else undoes it. */
+/** Recovers an interrupted or failed change: completes it if the old set decided `go`, and rolls it back otherwise. */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {hasServer, sameSet} from '../../membership/server-set.ts';
@@ -17,9 +17,9 @@ import {askServers, type ChangeContext, runStep} from './steps.ts';
 import {MACHINERY} from '../metadata.ts';
 
 /**
- * Ends a change: completes or undoes it, as the old set decides, and tells its servers.
- * @returns the decision; `moved`: a server has verified a newer set already, so nothing was done
- * @throws HekafsError HEKAFS_BUSY and whatever a step of the completion throws: try again later
+ * Obtains the old set's decision on a change, carries it out, and notifies the servers.
+ * @returns The decision, or `moved` if a server has already verified a newer set, in which case nothing was done.
+ * @throws HekafsError HEKAFS_BUSY, or the error of a completion step. Retry later.
  */
 export const settle = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
 	const word = await decide(node, change);
@@ -33,23 +33,23 @@ export const settle = async (node: Node, change: SetChange): Promise<Word | 'mov
 };
 
 /**
- * Finds out what the old set has decided, or has it decide now: the word accepted in the highest ballot, else `abort`.
- * @throws HekafsError HEKAFS_BUSY when no quorum answers, or another node settles the change at the same time
+ * Learns the old set's decision, or forces one: the value accepted in the highest ballot, otherwise `abort`.
+ * @throws HekafsError HEKAFS_BUSY if no quorum responds, or another node is recovering the change concurrently.
  */
 const decide = async (node: Node, change: SetChange): Promise<Word | 'moved'> => {
 	let outcome = await round(node, change, promisedHere(node, change));
-	// A server has promised a higher ballot than this node knew: try once more, above it.
+	// A server has promised a higher ballot than this node knew, so retry once above it.
 	if (outcome.kind === 'open' && outcome.promised > 0) outcome = await round(node, change, outcome.promised);
 	if (outcome.kind === 'moved') return 'moved';
 	if (outcome.kind === 'decided') return outcome.word;
 	throw new HekafsError(
 		'HEKAFS_BUSY',
-		`whether epoch ${change.to.epoch} follows can't be decided: too few config servers of epoch ${change.from.epoch} answer`,
-		{remedy: 'Start hekafsd on them; it is decided by itself then.'},
+		`cannot decide on the change to epoch ${change.to.epoch}: too few config servers of epoch ${change.from.epoch} respond`,
+		{remedy: 'Start hekafsd on those servers. The change is then recovered automatically.'},
 	);
 };
 
-/** One round with a ballot of this node's own (docs/MEMBERSHIP.md). */
+/** Runs both Paxos phases with a new ballot (docs/MEMBERSHIP.md). */
 const round = async (node: Node, change: SetChange, promised: number): Promise<VoteOutcome> => {
 	const ballot = ballotAbove(promised, change, node.self);
 	const first = afterPromises(change, await askServers(node, change, {kind: 'promise', ballot}));
@@ -58,13 +58,13 @@ const round = async (node: Node, change: SetChange, promised: number): Promise<V
 	return afterAccepts(change, word, await askServers(node, change, {kind: 'accept', ballot, word}));
 };
 
-/** The highest ballot that this node knows of. */
+/** Returns the highest ballot that this node has promised for the change. */
 const promisedHere = (node: Node, change: SetChange): number => {
 	const pending = node.state?.pending;
 	return pending != null && sameSet(pending.change.to, change.to) ? pending.promised : 0;
 };
 
-/** Carries out the steps after the decision, for a change that another node began. */
+/** Runs the steps that follow the decision. */
 const complete = async (node: Node, change: SetChange): Promise<void> => {
 	const context: ChangeContext = {
 		node,
@@ -72,7 +72,7 @@ const complete = async (node: Node, change: SetChange): Promise<void> => {
 		change,
 		from: change.from,
 		to: change.to,
-		why: `epoch ${change.to.epoch} is completed`,
+		why: `completing the change to epoch ${change.to.epoch}`,
 		maintenance: undefined,
 		lockedIn: undefined,
 		brickDirectory: undefined,
@@ -94,7 +94,7 @@ const complete = async (node: Node, change: SetChange): Promise<void> => {
 	}
 };
 
-/** Undoes the attempt on this node: its brick serves the old set again; the brick of a node that was to join is put aside. */
+/** Rolls the attempt back locally: a server exports the old set again, and a joining node archives its new brick. */
 const goBack = async (node: Node, change: SetChange): Promise<void> => {
 	node.vote(change, {kind: 'abandon'});
 	const {state} = node;
@@ -108,15 +108,17 @@ const goBack = async (node: Node, change: SetChange): Promise<void> => {
 	}
 	node.problems.delete('mount');
 	node.switching.undone();
-	node.ports.log(`epoch ${change.to.epoch} is undone; epoch ${change.from.epoch} stays in use`);
+	node.ports.log(
+		`rolled back the change to epoch ${change.to.epoch}; epoch ${change.from.epoch} stays in use`,
+	);
 };
 
 /** Three rounds of discovery. */
 const ORPHANED_MS = 6500;
-/** The servers begin one after the other: two that settle at once hold each other up. */
+/** Servers start their recovery one after another, because concurrent ballots delay each other. */
 const ORPHANED_STAGGER_MS = 2500;
 
-/** Whether this node has to settle its pending change: for some seconds, no node has reported that it carries the change out. */
+/** Whether this node must recover its pending change, because no coordinator has reported it for several seconds. */
 export const isOrphaned = (node: Node): boolean => {
 	const pending = node.state?.pending;
 	if (pending == null || node.acting !== undefined) return false;
@@ -126,28 +128,31 @@ export const isOrphaned = (node: Node): boolean => {
 	return node.ports.now() - node.pendingHeardAtMs > patience;
 };
 
-/** After a restart: completes a founding that was cut off if record and marker are there, else undoes it. */
+/**
+ * Recovers an interrupted bootstrap after a restart: completes it if the record and marker exist, and rolls it back
+ * otherwise.
+ */
 export const settleFounding = async (node: Node): Promise<void> => {
 	const set = node.state?.set;
 	if (set === undefined) return;
 	try {
 		await adopt(node, set);
 	} catch (error) {
-		node.ports.log(`the founding was cut off: ${describeError(error)}`);
+		node.ports.log(`the bootstrap was interrupted: ${describeError(error)}`);
 		await undoFounding(node, undefined);
 	}
 };
 
 /**
- * Undoes a founding that was cut off. No other node was told of the filesystem, so this node belongs to none; its brick is kept aside. Does
- * nothing once the founding is over: from then on there may be users' files.
- * @returns whether the filesystem is there
+ * Rolls back an interrupted bootstrap: archives the brick and removes the state file. No other node knows of the
+ * filesystem yet. Does nothing once the bootstrap is complete, since user files may exist by then.
+ * @returns Whether the filesystem exists.
  */
 export const undoFounding = async (node: Node, brickDirectory: string | undefined): Promise<boolean> => {
 	if (node.state?.founding === false) return true;
 	const directory = node.state?.brick?.directory ?? brickDirectory;
 	if (directory !== undefined)
-		node.ports.log(`the founding is undone; ${whereKept(await dropBrick(node, directory))}`);
+		node.ports.log(`rolled back the bootstrap; ${whereKept(await dropBrick(node, directory))}`);
 	if (node.state !== undefined) node.setState(undefined);
 	return false;
 };

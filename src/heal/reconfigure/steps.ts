@@ -1,13 +1,17 @@
-/** The steps of a change of the server set: each does one thing. plan-serve.ts and plan-retire.ts say which run, and in which order. */
+/**
+ * Implements the steps of a server set change. plan-serve.ts and plan-retire.ts define which steps run, and in which
+ * order.
+ */
 import {describeError, HekafsError} from '../../errors.ts';
 import {type SetChange} from '../../membership/change.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
 import {hasQuorum, sameSet, type ServerSet, setIdOf} from '../../membership/server-set.ts';
 import {afterAccepts, type Answer, type Answers, type Ask} from '../../membership/vote.ts';
+import {describePendingHeals, describeSplitBrain} from '../../membership/reasons.ts';
 import {remember, retiredState, serveAdopted, switchTo, untilAgreed} from '../switch-mount.ts';
 import {requireLocksTaken} from '../readiness.ts';
 import {type Node} from '../controller-state.ts';
-import {type Step} from './plan.ts';
+import {PENDING_HEALS_REMEDY, SPLIT_BRAIN_REMEDY, type Step} from './plan.ts';
 import {type GenerationMount, type Heals, sleep} from '../ports.ts';
 import {
 	dropBrick,
@@ -34,28 +38,31 @@ import {
 export interface ChangeContext {
 	readonly node: Node;
 	readonly progress: (text: string, done?: number, total?: number) => void;
-	/** The change on which the servers of the old set decide; undefined while founding. */
+	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
-	/** The set before the change; undefined while founding. */
+	/** The set before the change; undefined for a bootstrap. */
 	readonly from: ServerSet | undefined;
 	readonly to: ServerSet;
-	/** One line for reasons and logs that says what changes. */
+	/** A one-line description of the change, for reasons and logs. */
 	readonly why: string;
-	/** The new set's mount, before it is given to the overlay. */
+	/** The new set's mount, until it is handed to the overlay. */
 	maintenance: GenerationMount | undefined;
-	/** Where the cluster's lock is held. */
+	/** The mount through which the cluster lock is held. */
 	lockedIn: Store | undefined;
 	/** The new brick directory of this node. */
 	brickDirectory: string | undefined;
-	/** The nodes that follow by themselves, when their turn has come. */
+	/** The nodes that defer their switchover and need no further requests. */
 	readonly deferring: Set<NodeUuid>;
-	/** Whether a server may have recorded the change. From then on the servers have to decide on it; it can't just be given up. */
+	/** Whether a server may have recorded the change. From then on it cannot be dropped without a vote. */
 	fenced: boolean;
-	/** Whether the old set is known to have decided for the new one. From then on the change is only completed. */
+	/** Whether the old set is known to have decided `go`. From then on the change can only be completed. */
 	decided: boolean;
 }
 
-/** Carries out one step. The cases stand in the order of a join, and so do the functions below. */
+/**
+ * Runs one step. The cases, and the functions below, are in the order of a join.
+ * @throws HekafsError, or a system error of the mount. The caller must then recover the change.
+ */
 export const runStep = async (context: ChangeContext, step: Step): Promise<void> => {
 	switch (step.kind) {
 		case 'lock':
@@ -112,57 +119,54 @@ const lock: Executor<'lock'> = async context => {
 	const store = currentStore(context);
 	if (!(await store.tryLock(MACHINERY.lock))) {
 		throw new HekafsError('HEKAFS_BUSY', 'another node is changing or initialising the config filesystem', {
-			remedy: 'One change at a time: wait for it, then look with: hfs_config status',
+			remedy: 'Only one change can run at a time. Wait for it to finish, then check `hfs_config status`.',
 		});
 	}
 	context.lockedIn = store;
 };
 
-/** A change begins only from a healthy state. This is checked again under the lock, since the state may have changed. */
+/** A change may start only from a healthy state, which is checked again under the lock. */
 const requireHealthy: Executor<'requireHealthy'> = async (context, step) => {
 	const {node, from} = context;
 	const look = node.look;
 	if (from === undefined || look?.kind !== 'seen' || node.current?.set?.epoch !== from.epoch) {
-		throw new HekafsError('HEKAFS_REFUSED', 'the server set was changed meanwhile', {
-			remedy: 'Look with: hfs_config status',
+		throw new HekafsError('HEKAFS_REFUSED', 'the server set has changed meanwhile', {
+			remedy: 'Run `hfs_config status` for details.',
 		});
 	}
 	const down = from.servers.filter(server => server.uuid !== step.except && !look.view.up.has(server.uuid));
 	if (down.length > 0) {
-		// All were up when the change was planned. The next plan tells a brick that is restarted from a server that is gone.
-		throw new HekafsError('HEKAFS_BUSY', `config server ${down.map(s => s.address).join(', ')} is down`, {
-			remedy: 'Wait until `hfs_config status` says healthy, then try again.',
+		// All were up at planning time. The retry's plan distinguishes a restarting brick from a lost server.
+		const names = down.map(s => s.address).join(', ');
+		const message = down.length === 1 ? `config server ${names} is down` : `config servers ${names} are down`;
+		throw new HekafsError('HEKAFS_BUSY', message, {
+			remedy: 'Wait until `hfs_config status` shows healthy, then try again.',
 		});
 	}
 	const heals = await countHealsUnderLock(context, from, step.except !== undefined);
-	if (heals.splitBrain > 0) {
-		throw new HekafsError('HEKAFS_REFUSED', `${heals.splitBrain} files are in split brain`, {
-			remedy: 'Choose a version of each first; `hfs_config status` says how.',
+	if (heals.splitBrain > 0)
+		throw new HekafsError('HEKAFS_REFUSED', describeSplitBrain(heals.splitBrain), {
+			remedy: SPLIT_BRAIN_REMEDY,
 		});
-	}
-	if (heals.pending > 0 && step.except === undefined) {
-		throw new HekafsError('HEKAFS_BUSY', `${heals.pending} heals are pending`, {
-			remedy:
-				'Servers heal each other by themselves: wait until `hfs_config status` says healthy, then try again.',
-		});
-	}
-	// An intent that is still there belongs to an attempt that is over: otherwise its servers would refuse to take part.
+	if (heals.pending > 0 && step.except === undefined)
+		throw new HekafsError('HEKAFS_BUSY', describePendingHeals(heals.pending), {remedy: PENDING_HEALS_REMEDY});
+	// A leftover intent belongs to a finished attempt. Otherwise its servers would refuse to take part in this one.
 	if ((await readChange(currentStore(context))) !== undefined) await removeChange(currentStore(context));
 };
 
 const HEAL_POLL_MS = 1000;
 /** How long a change waits for heals that were pending when it began. */
 const PENDING_LIMIT_MS = 20_000;
-/** How long a failing count of the heals is repeated. */
+/** Retry deadline for a heal count that fails. */
 const UNCOUNTED_LIMIT_MS = 10_000;
-/** No more than FEW entries that are still pending after FEW_BEFORE_CHANGE_MS are taken for writes under way. */
+/** If at most this many entries are still pending after `FEW_BEFORE_CHANGE_MS`, they count as writes in progress. */
 const FEW = 8;
 const FEW_BEFORE_CHANGE_MS = 4000;
 
 /**
- * Counts the heals, and waits for writes under way: a write counts as pending until its post-operation (1 s by default, AFR
- * `post-op-delay-secs`). Under constant writes a few entries are always pending. These are reported as 0, since `requireHealed` looks again
- * behind the fence, where nobody writes.
+ * Counts heals, waiting for writes in progress: a write is pending until its post-op (AFR `post-op-delay-secs`, 1 s by
+ * default). Under constant writes a few entries are always pending. They are reported as 0, because `requireHealed`
+ * checks again behind the fence, where no client writes.
  */
 const countHealsUnderLock = async (
 	context: ChangeContext,
@@ -173,7 +177,7 @@ const countHealsUnderLock = async (
 	const start = now();
 	for (;;) {
 		const heals = await context.node.ports.bricks.countHeals(set).catch((error: unknown) => {
-			// On an overloaded machine a brick that is up may not answer in time.
+			// On an overloaded machine, a running brick may time out.
 			if (now() - start > UNCOUNTED_LIMIT_MS) throw error;
 			return undefined;
 		});
@@ -184,7 +188,7 @@ const countHealsUnderLock = async (
 		if (heals.pending === 0 || pendingAllowed || heals.splitBrain > 0) return heals;
 		if (heals.pending <= FEW && now() - start > FEW_BEFORE_CHANGE_MS) return {...heals, pending: 0};
 		if (now() - start > PENDING_LIMIT_MS) return heals;
-		context.progress(`waiting for ${heals.pending} heals`);
+		context.progress(`waiting for ${heals.pending} ${heals.pending === 1 ? 'heal' : 'heals'}`);
 		await sleep(context.node.ports, HEAL_POLL_MS);
 	}
 };
@@ -192,20 +196,20 @@ const countHealsUnderLock = async (
 const prepareBrick: Executor<'prepareBrick'> = async context => {
 	const {node, to} = context;
 	context.brickDirectory = await node.ports.bricks.prepare(to);
-	// An attempt that failed before may have put one of the same name aside.
+	// A failed attempt may have archived a directory of the same name.
 	node.dropped = undefined;
 };
 
-/** With up to this many other nodes, all follow a change at once. With more, idle ones take turns (ADR-0082). */
+/** With up to this many other nodes, all switch over at once. With more, idle nodes are staggered (ADR-0082). */
 const AT_ONCE = 7;
-/** By then a change is usually over, and the servers have counted their heals. */
+/** By this time a change is usually over, and the servers have counted their heals. */
 const FIRST_TURN_MS = 10_000;
-/** About the processor time that a node takes to follow. */
+/** Roughly the CPU time that one switchover takes. */
 const TURN_MS = 1000;
 
 /**
- * Has all nodes start the thread for the next mount now, instead of while writers wait. A node that is late starts it later. In a large
- * cluster each node is offered a turn.
+ * Has all nodes start the next mount's thread now, instead of while writers wait. A node that misses this starts it
+ * later. In a large cluster, each node is also offered a delay for its switchover.
  */
 const announce: Executor<'announce'> = async (context, step) => {
 	const {node, to} = context;
@@ -217,14 +221,14 @@ const announce: Executor<'announce'> = async (context, step) => {
 	await untilTold(context, [node.ports.overlay.makeReady(), ...step.members.map(tell)]);
 };
 
-/** How long a change keeps writers of this node waiting; its own steps have shorter limits. */
+/** How long a change may keep this node's writers waiting. The individual steps have shorter timeouts. */
 const CHANGE_LIMIT_MS = 120_000;
 
 const closeGate: Executor<'closeGate'> = async context => {
 	await context.node.closeForSwitch(context.to, context.why, CHANGE_LIMIT_MS);
 };
 
-/** A node that can't be told, or hangs, is cut off by the fence, and follows when it is back. */
+/** A node that is unreachable or hangs is fenced, and switches over when it returns. */
 const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, step) => {
 	await untilTold(
 		context,
@@ -234,7 +238,7 @@ const tellMembersSwitching: Executor<'tellMembersSwitching'> = async (context, s
 	);
 };
 
-/** How long a change waits for nodes that it does not need. One that is well takes 3 s at most to finish its writes. */
+/** How long a change waits for nodes that it does not depend on. A healthy node drains its writes within 3 s. */
 const TOLD_LIMIT_MS = 5000;
 
 const untilTold = async ({node}: ChangeContext, requests: ReadonlyArray<Promise<unknown>>): Promise<void> => {
@@ -253,29 +257,31 @@ const prepareServers: Executor<'prepareServers'> = async (context, step) => {
 				: await node.ports.peers.ask(server, change, {kind: 'prepare'});
 		if (answer.kind !== 'yes') throw refusalOf(server, answer);
 	};
-	// Waits for all answers: a server that answers late could otherwise prepare after the change was undone.
+	// Wait for all responses: a slow server could otherwise prepare after the rollback.
 	const results = await Promise.allSettled(step.servers.map(prepare));
 	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
-/** The error for a server that refuses to take part. */
+/** Converts a server's refusal to take part into an error. */
 const refusalOf = (server: NodeUuid, answer: Answer): HekafsError => {
-	const remedy = 'One change at a time: look with: hfs_config status';
+	const remedy = 'Only one change can run at a time. Check `hfs_config status`.';
 	switch (answer.kind) {
 		case 'moved':
 			return new HekafsError(
 				'HEKAFS_REFUSED',
-				`the server set was changed: ${server} is in epoch ${answer.set.epoch}`,
+				`the server set has changed: ${server} is in epoch ${answer.set.epoch}`,
 				{
 					remedy,
 				},
 			);
 		case 'behind':
 			return new HekafsError('HEKAFS_BUSY', `config server ${server} has not verified the set yet`, {
-				remedy: 'Wait some seconds, then try again.',
+				remedy: 'Wait a few seconds, then try again.',
 			});
 		default:
-			return new HekafsError('HEKAFS_BUSY', `config server ${server} takes part in another change`, {remedy});
+			return new HekafsError('HEKAFS_BUSY', `config server ${server} is taking part in another change`, {
+				remedy,
+			});
 	}
 };
 
@@ -286,7 +292,7 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 		if (server === node.self) await startChanged(node, to);
 		else await node.ports.peers.ask(server, changeOf(context), {kind: 'start'});
 	};
-	// Waits for all answers: a brick must not be started after the change was undone.
+	// Wait for all responses: no brick may start after the rollback.
 	const results = await Promise.allSettled([
 		...(step.fresh ? [startNewBrick(context)] : []),
 		...step.servers.map(start),
@@ -294,7 +300,7 @@ const startBricks: Executor<'startBricks'> = async (context, step) => {
 	for (const result of results) if (result.status === 'rejected') throw result.reason;
 };
 
-/** Starts the new brick of this node. The state file names it first, so that a restart finds it. */
+/** Records the new brick in the state file, so that a restart finds it, and then starts it. */
 const startNewBrick = async (context: ChangeContext): Promise<void> => {
 	const {node, to, from, change, brickDirectory: directory} = context;
 	if (directory === undefined) throw new Error('BUG: the brick is started before it was prepared');
@@ -312,14 +318,15 @@ const startNewBrick = async (context: ChangeContext): Promise<void> => {
 	await startChanged(node, to);
 };
 
-/** How long a change waits for heals behind the fence; writers wait with it. */
+/** How long a change waits for heals behind the fence, while writers wait too. */
 const HEALED_LIMIT_MS = 15_000;
 const HEALED_POLL_MS = 200;
 
 /**
- * Heals what was written between the count of the heals and the fence. Such a write may be missing on a server that stays, and would be
- * lost with the server that has it, perhaps the leaving one (P2). No client writes any more, so the servers' blame is complete. Writes that
- * were cut off cause no blame: they were not acknowledged, and AFR settles them later, when all servers are up (observed).
+ * Heals what was written between the heal count and the fence. Such a write may be missing on a remaining server, and
+ * would be lost with the server that has it, which may be the leaving one (P2). No client can write now, so the blame
+ * is complete. Interrupted writes cause no blame: they were not acknowledged, and AFR resolves them later, when all
+ * servers are up (observed).
  */
 const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	const {node} = context;
@@ -327,7 +334,8 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 	if (step.servers.length < 2) return;
 	const isDead = step.servers.length < changeOf(context).from.servers.length;
 	let deadline = now() + HEALED_LIMIT_MS;
-	// The daemons also go through all that the dead server lacks. A further attempt would have to begin with that again.
+	// The daemons also work through everything that the dead server lacks. A new attempt would start that over, so the
+	// deadline is extended while the backlog shrinks.
 	const countBacklog = async (): Promise<number> =>
 		isDead ? blamesAmong(context, step.servers, [changeOf(context).subject]) : 0;
 	let backlog = 0;
@@ -343,7 +351,7 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 			return;
 		}
 		if (blames !== undefined) {
-			context.progress(`waiting for ${blames} heals`);
+			context.progress(`waiting for ${blames} ${blames === 1 ? 'heal' : 'heals'}`);
 			if (!healing) {
 				backlog = await countBacklog();
 				await startHealing(context, step.servers, isDead);
@@ -354,17 +362,17 @@ const requireHealed: Executor<'requireHealed'> = async (context, step) => {
 		const left = now() > deadline ? await countBacklog() : backlog;
 		if (left < backlog) [backlog, deadline] = [left, now() + HEALED_LIMIT_MS];
 		if (now() > deadline)
-			// Not tried again at once: writers have waited for it.
-			throw new HekafsError('HEKAFS_REFUSED', `${blames} heals are pending`, {
+			// Not HEKAFS_BUSY: an immediate retry would block writers again.
+			throw new HekafsError('HEKAFS_REFUSED', describePendingHeals(blames!), {
 				remedy: isDead
-					? 'Run the command again: it goes on where it stopped. While a server is down, nothing else heals the others.'
-					: 'Servers heal each other by themselves: wait until `hfs_config status` says healthy.',
+					? 'Run the command again; it continues where it stopped. While a server is down, nothing else heals the other servers.'
+					: PENDING_HEALS_REMEDY,
 			});
 		await sleep(node.ports, HEALED_POLL_MS);
 	}
 };
 
-/** The number of entries for which these servers blame one of `among`; each looks at its own brick. */
+/** Sums the entries for which the bricks of `servers` blame one of `among`. */
 const blamesAmong = async (
 	context: ChangeContext,
 	servers: readonly NodeUuid[],
@@ -396,8 +404,9 @@ const startHealing = async (
 };
 
 /**
- * Self-heal daemons that don't know the joining server would remove the mark of its brick, so they end before it is marked. Other servers
- * are asked to `start` their bricks, which run already: that request also ends the self-heal daemon.
+ * Stops the self-heal daemons before the new brick is marked, because daemons that do not know the joining server
+ * would remove the mark. On a peer, a `start` request does this: it leaves the running brick alone and stops the
+ * daemon.
  */
 const stopHealing = async (context: ChangeContext, servers: readonly NodeUuid[]): Promise<void> => {
 	const {node} = context;
@@ -418,7 +427,7 @@ const markNewBrick: Executor<'markNewBrick'> = async (context, step) => {
 	);
 };
 
-/** How long the bricks of a new set may take until the client is connected to all of them. */
+/** How long the client may take to connect to the bricks of the new set. */
 const CONNECT_LIMIT_MS = 15_000;
 const CONNECT_POLL_MS = 50;
 
@@ -449,10 +458,10 @@ const mountMaintenance: Executor<'mountMaintenance'> = async (context, step) => 
 const reaches = (set: ServerSet, up: ReadonlySet<NodeUuid>, need: 'all' | 'quorum'): boolean =>
 	need === 'all' ? set.servers.every(server => up.has(server.uuid)) : hasQuorum(set, up);
 
-/** The ballot of the node that began the change; `prepare` was its promise. */
+/** The coordinator's ballot, for which `prepare` was the promise. */
 const FIRST_BALLOT = 0;
 
-/** Once a quorum has accepted `go`, the new set follows, whatever happens (P1). */
+/** Once a quorum has accepted `go`, the new set is final (P1). */
 const decide: Executor<'decide'> = async (context, step) => {
 	const {node} = context;
 	const change = changeOf(context);
@@ -460,17 +469,20 @@ const decide: Executor<'decide'> = async (context, step) => {
 	const outcome = afterAccepts(change, 'go', await askServers(node, change, question, step.servers));
 	if (outcome.kind !== 'decided' || outcome.word !== 'go')
 		throw new HekafsError('HEKAFS_BUSY', 'too few config servers agreed to the new set', {
-			remedy: 'Look with: hfs_config status',
+			remedy: 'Run `hfs_config status` for details.',
 		});
 	context.decided = true;
 };
 
 const changeOf = (context: ChangeContext): SetChange => {
-	if (context.change === undefined) throw new Error('BUG: a founding is no change that servers decide on');
+	if (context.change === undefined) throw new Error('BUG: a bootstrap has no change to vote on');
 	return context.change;
 };
 
-/** Asks the servers of the old set in parallel. Servers that don't answer are missing in the result. */
+/**
+ * Sends a vote request to the servers of the old set in parallel. Never rejects; servers that fail are omitted from
+ * the result.
+ */
 export const askServers = async (
 	node: Node,
 	change: SetChange,
@@ -489,22 +501,22 @@ export const askServers = async (
 			try {
 				answers.set(server, await ask(server));
 			} catch (error) {
-				node.ports.log(`no answer from ${server} on epoch ${change.to.epoch}: ${describeError(error)}`);
+				node.ports.log(`no vote from ${server} on epoch ${change.to.epoch}: ${describeError(error)}`);
 			}
 		}),
 	);
 	return answers;
 };
 
-/** A completion may come late, so the record of a later change is kept. */
+/** A recovery may run late, so it must not overwrite the record of a later change. */
 const writeRecordOnce: Executor<'writeRecord'> = async (context, step) => {
 	const {store} = maintenanceOf(context);
 	const {record: found} = await readStoredSet(store);
 	if (found.kind === 'record' && found.record.set.epoch > step.record.set.epoch)
-		throw new HekafsError('HEKAFS_REFUSED', `epoch ${found.record.set.epoch} is recorded already`);
+		throw new HekafsError('HEKAFS_REFUSED', `epoch ${found.record.set.epoch} is already recorded`);
 	if (found.kind === 'record' && sameSet(found.record.set, step.record.set)) return;
-	// Made before the record, by which nodes verify the new set. While this file exists, no node grants new locks: another node may still
-	// have to take its own over.
+	// Create `keep-locks` before the record, by which nodes verify the new set. While it exists no node grants new
+	// locks, because another node may still have to reclaim its own.
 	if (context.from !== undefined) await store.writeExclusive(MACHINERY.keepLocks, '', 0o600);
 	await writeRecord(store, step.record);
 };
@@ -513,16 +525,17 @@ const adopt: Executor<'adopt'> = async (context, step) => {
 	const told = tellMembers(context, withoutDeferring(context, step.members));
 	await adoptHere(context).finally(async () => told);
 	if (step.areAll !== true || !(await told)) return;
-	// All other nodes have taken their locks over; those that defer have none. Once this one has, too, nodes may grant new locks. Until then
-	// `keep-locks` stays, and the nodes remove it after a while (src/overlay/locks/grace-period.ts).
+	// All other nodes have reclaimed their locks, and deferring nodes have none. Once this node has too, new locks may
+	// be granted. Otherwise `keep-locks` stays until the nodes expire it (src/overlay/locks/grace-period.ts).
 	await requireLocksTaken(context.node)
 		.then(async () => currentStore(context).remove(MACHINERY.keepLocks))
 		.catch(() => undefined);
 };
 
 /**
- * Tells the members to mount the new set. Each verifies it through its own mount; members that can't be told follow by themselves.
- * @returns whether all have followed
+ * Requests the members to switch over. Each verifies the new set through its own mount; unreachable members catch up
+ * later.
+ * @returns Whether all have switched over.
  */
 const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[]): Promise<boolean> => {
 	if (members.length === 0) return true;
@@ -530,7 +543,10 @@ const tellMembers = async (context: ChangeContext, members: readonly NodeUuid[])
 		members.map(async peer => context.node.ports.peers.post(peer, {kind: 'adopt', set: context.to})),
 	);
 	const late = results.filter(result => result.status === 'rejected');
-	if (late.length > 0) context.progress(`${late.length} nodes are late; they follow by themselves`);
+	if (late.length > 0)
+		context.progress(
+			`${late.length} ${late.length === 1 ? 'node has' : 'nodes have'} not switched over yet and will catch up automatically`,
+		);
 	return late.length === 0;
 };
 
@@ -544,7 +560,7 @@ const adoptHere = async (context: ChangeContext): Promise<void> => {
 	if (agreed.verdict.kind !== 'agreed') {
 		throw new HekafsError(
 			'HEKAFS_MOUNT_FAILED',
-			`the new set is not agreed: ${agreed.verdict.reasons.map(r => r.text).join('; ')}`,
+			`cannot verify the new server set: ${agreed.verdict.reasons.map(r => r.text).join('; ')}`,
 		);
 	}
 	context.maintenance = undefined;
@@ -562,7 +578,7 @@ const currentStore = (context: ChangeContext): Store => {
 	const store = context.node.current?.store;
 	if (store === undefined) {
 		throw new HekafsError('HEKAFS_REFUSED', 'the config filesystem is not mounted on this node', {
-			remedy: 'Look why with: hfs_config status',
+			remedy: 'Run `hfs_config status` to see why.',
 		});
 	}
 	return store;

@@ -7,15 +7,17 @@ import {FakeClock} from '../../support/fake-clock.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
-test('a node is at rest when neither its gate nor its mount is about to change', t => {
+test('is stable when neither the gate nor the mount is about to change', t => {
 	t.true(isAtRest({gate: 'open', next: 'none', asked: true}));
 	t.true(isAtRest({gate: 'refusing', next: 'none', asked: true}), 'no quorum, or no filesystem');
 	t.true(isAtRest({gate: 'open', next: 'start-self-heal', asked: true}), 'the mount stays');
 	t.false(isAtRest({gate: 'switching', next: 'none', asked: true}));
 	t.false(isAtRest({gate: 'open', next: 'adopt', asked: true}), 'another node has changed the set');
-	t.false(isAtRest({gate: 'refusing', next: 'none', asked: false}), 'it has just started');
+	t.false(isAtRest({gate: 'refusing', next: 'none', asked: false}), 'not polled yet');
 });
 
+/** Checks the names of a stub's members, but not their types. */
+type Mock<T> = {readonly [Key in keyof T]?: unknown};
 const restAfter = (turns: number) => {
 	let nowMs = 0;
 	let turned = 0;
@@ -27,18 +29,18 @@ const restAfter = (turns: number) => {
 			return () => undefined;
 		},
 	};
-	// All of a loop and of a node that waiting touches: whole ones need a cluster.
+	// The casts avoid building a cluster; the wait uses only these members.
 	const loop = {
 		turnNow: async () => Promise.resolve({gate: ++turned > turns ? 'open' : 'refusing'}),
 		plannedCorrection: async () => Promise.resolve({kind: turned > turns ? 'none' : 'adopt'}),
-	} as unknown as Loop;
-	const node = {ports, asked: true} as unknown as Node;
+	} satisfies Mock<Loop> as unknown as Loop;
+	const node = {ports, asked: true} satisfies Mock<Node> as unknown as Node;
 	const said: string[] = [];
 	const decided = untilAtRest({node, loop, discover: async () => Promise.resolve()}, text => said.push(text));
 	return {decided, said, nowMs: () => nowMs};
 };
 
-test('it is waited for, and said so once; not for ever', async t => {
+test('waits up to 20 s for the node to stabilize, and reports that once', async t => {
 	const resting = restAfter(0);
 	t.is((await resting.decided).gate, 'open');
 	t.deepEqual([resting.said.length, resting.nowMs()], [0, 0]);
@@ -52,7 +54,7 @@ test('it is waited for, and said so once; not for ever', async t => {
 
 const MINUTE_MS = 60_000;
 
-/** What is said while a new server is filled, and how long that takes. */
+/** Waits for a new server to be filled. Returns the last progress message and the elapsed time. */
 const filled = async (
 	count: (ms: number) => Heals,
 	signal?: AbortSignal,
@@ -61,14 +63,14 @@ const filled = async (
 	const startMs = clock.now();
 	const set = setOf(2, [1, 2]);
 	const bricks = {countHeals: async () => Promise.resolve(clock.now() - startMs).then(count)};
-	// The cast: a whole node has forty parts, this reads two.
+	// The cast avoids building a complete node; the wait reads only these fields.
 	const node = {state: {set}, ports: {now: clock.now, after: clock.after, bricks}} as unknown as Node;
 	let said = '';
 	await clock.settled(untilFilled(node, set, {progress: text => (said = text), signal}), 60 * MINUTE_MS);
 	return {said, ms: clock.now() - startMs};
 };
 
-test('a new server is not taken for filled while nobody can count what it lacks', async t => {
+test('does not consider a new server filled while heals cannot be counted', async t => {
 	const uncounted = (): never => {
 		throw new Error('no answer');
 	};
@@ -78,13 +80,13 @@ test('a new server is not taken for filled while nobody can count what it lacks'
 	t.is(late.said, 'filling the new server');
 	const never = await filled(uncounted);
 	t.true(never.ms >= 30 * MINUTE_MS && never.ms < 32 * MINUTE_MS, `${never.ms} ms`);
-	t.regex(never.said, /^note: an unknown number of entries/);
+	t.regex(never.said, /^note: heals may still be pending/);
 	const few = await filled(() => ({...none, pending: 1}));
-	t.true(few.ms >= 30_000 && few.ms < 2 * MINUTE_MS, 'writes under way');
-	t.regex(few.said, /^note: 1 entries/);
+	t.true(few.ms >= 30_000 && few.ms < 2 * MINUTE_MS, 'writes in progress');
+	t.regex(few.said, /^note: 1 heal is pending/);
 });
 
-test('nobody waits for a new server when who asked for it has gone', async t => {
+test('stops waiting for a new server when the client exits', async t => {
 	const gone = new AbortController();
 	const {said, ms} = await filled(at => {
 		if (at > MINUTE_MS) gone.abort();
@@ -94,7 +96,9 @@ test('nobody waits for a new server when who asked for it has gone', async t => 
 	t.is(said, 'filling the new server');
 });
 
-/** Nodes of which `servers` serve; the first self-heal daemons of node `late` don't start. */
+/**
+ * Simulates three nodes with the given servers. On node `late`, the first three starts of the self-heal daemon fail.
+ */
 const withLateHealing = async (late: number, servers: readonly number[]): Promise<SimulatedRun> => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers});
 	await run.pass(20_000);
@@ -109,21 +113,21 @@ const withLateHealing = async (late: number, servers: readonly number[]): Promis
 	return run;
 };
 
-test('who founds keeps the filesystem though the self-heal daemon starts late', async t => {
+test('completes a bootstrap although the self-heal daemon starts late', async t => {
 	const run = await withLateHealing(1, []);
 	await run.require({kind: 'serve', node: 1});
 	await run.rest();
 	t.deepEqual(run.servers(), [1]);
 });
 
-test('nor does a late self-heal daemon make a join fail', async t => {
+test('completes a join although the self-heal daemon starts late', async t => {
 	const run = await withLateHealing(3, [1, 2]);
 	await run.require({kind: 'serve', node: 3});
 	await run.rest();
 	t.deepEqual(run.servers(), [1, 2, 3]);
 });
 
-/** Lets a change that this node makes fail when `isOver`. */
+/** Makes this node's changes fail at the steps for which `shouldFail` is true. */
 const failWhen = (run: SimulatedRun, number: number, isOver: (at: string, node: Node) => boolean): void => {
 	const {node} = run.cluster.daemon(number);
 	// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject
@@ -133,7 +137,7 @@ const failWhen = (run: SimulatedRun, number: number, isOver: (at: string, node: 
 	Object.assign(node.ports, {atStep});
 };
 
-test('what fails once the new set is in use neither undoes it nor counts as a failure', async t => {
+test('ignores a failure that occurs after the new set is in use', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1});
 	await run.pass(5000);
 	failWhen(run, 1, (_at, {state}) => state?.founding === false);
@@ -145,7 +149,7 @@ test('what fails once the new set is in use neither undoes it nor counts as a fa
 	t.deepEqual(run.servers(), [1, 2]);
 });
 
-test('a server that restarts its brick when a change begins is waited for', async t => {
+test('waits for a server that is restarting its brick when a change begins', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
 	await run.rest();
 	const {node} = run.cluster.daemon(3);

@@ -46,7 +46,7 @@ const facts = (over: Partial<Facts>): Facts => ({
 });
 const codes = (over: Partial<Facts>): readonly string[] => decide(facts(over)).reasons.map(r => r.code);
 
-test('healthy: agreed, all up, nothing pending', t => {
+test('is healthy when the set is verified, all servers are up and nothing is pending', t => {
 	const decision = decide(facts({}));
 	t.is(decision.gate, 'open');
 	t.is(decision.health, 'healthy');
@@ -54,7 +54,7 @@ test('healthy: agreed, all up, nothing pending', t => {
 	t.deepEqual(decision.reasons, []);
 });
 
-test('one server down is degraded and still open', t => {
+test('stays open but degraded with one server down', t => {
 	const decision = decide(facts({look: seen([1, 3])}));
 	t.is(decision.gate, 'open');
 	t.is(decision.health, 'degraded');
@@ -65,14 +65,14 @@ test('one server down is degraded and still open', t => {
 	t.regex(decision.reasons[0]!.text, new RegExp(uuidOf(2)));
 });
 
-test('pending heals, unknown heals and split brain are degraded', t => {
+test('is degraded with pending heals, unknown heals or split brain', t => {
 	t.deepEqual(codes({heals: {...CLEAN, pending: 4}}), ['heals-pending']);
 	t.deepEqual(codes({heals: undefined}), ['heals-pending']);
 	t.deepEqual(codes({heals: {...CLEAN, unreachable: 1}}), ['heals-pending'], 'counted before all were up');
 	t.deepEqual(codes({heals: {...CLEAN, splitBrain: 1}}), ['split-brain']);
 });
 
-test('names are in doubt while a server is away or is healed, not because of other problems', t => {
+test('is unhealed only while a server is down or being healed', t => {
 	const unhealed = (over: Partial<Facts>): boolean => decide(facts(over)).unhealed;
 	t.true(unhealed({look: seen([1, 3])}));
 	t.true(unhealed({heals: {...CLEAN, pending: 1}}));
@@ -82,13 +82,13 @@ test('names are in doubt while a server is away or is healed, not because of oth
 	t.deepEqual([large.degraded, large.unhealed], [true, false]);
 });
 
-test('no quorum closes the gate', t => {
+test('closes the gate without quorum', t => {
 	const decision = decide(facts({look: seen([2])}));
 	t.is(decision.gate, 'refusing');
 	t.is(decision.verdict, 'unknown');
 });
 
-test('a missing marker and a foreign one close the gate and are named', t => {
+test('closes the gate for a missing or foreign marker, and names it', t => {
 	const missing = decide(facts({look: seen([1, 2, 3], markersOf(SET).slice(1))}));
 	t.is(missing.gate, 'refusing');
 	t.is(missing.verdict, 'disagreed');
@@ -98,17 +98,17 @@ test('a missing marker and a foreign one close the gate and are named', t => {
 	t.true(foreign.reasons.some(r => r.code === 'marker-foreign' && r.text.includes(uuidOf(4))));
 });
 
-test('two filesystems close the gate whatever the mount shows', t => {
+test('closes the gate for two filesystems, regardless of the probe', t => {
 	const blocking = [reasonFor.twoFilesystems(FILESYSTEM, {...SET, filesystemId: OTHER_FILESYSTEM})];
 	t.is(decide(facts({blocking})).gate, 'refusing');
 });
 
-test('a silent mount makes writers wait, then refuses them', t => {
+test('makes writers wait for an unresponsive mount, then refuses them', t => {
 	t.is(decide(facts({look: {kind: 'silent'}, silentForMs: 100})).gate, 'switching');
 	t.is(decide(facts({look: {kind: 'silent'}, silentForMs: SILENCE_TOLERATED_MS})).gate, 'refusing');
 });
 
-test('a failed look tells no quorum from unreadable markers by who can be reached', t => {
+test('distinguishes lost quorum from unreadable markers by the reachable servers', t => {
 	const failed = (reachable: readonly number[]): Look => ({
 		kind: 'failed',
 		problem: 'ENOTCONN',
@@ -119,40 +119,40 @@ test('a failed look tells no quorum from unreadable markers by who can be reache
 	t.deepEqual(codes({look: failed([1, 2, 3])}), ['markers-unreadable']);
 	t.is(decide(facts({look: failed([])})).gate, 'refusing');
 	t.is(decide(facts({look: failed([1, 2, 3])})).gate, 'refusing');
-	t.is(decide(facts({look: failed([1, 2, 3]), failedForMs: 500})).gate, 'switching', 'it passes as a rule');
-	t.is(decide(facts({look: failed([2]), failedForMs: 500})).gate, 'refusing', 'no quorum does not pass');
+	t.is(decide(facts({look: failed([1, 2, 3]), failedForMs: 500})).gate, 'switching', 'usually transient');
+	t.is(decide(facts({look: failed([2]), failedForMs: 500})).gate, 'refusing', 'lost quorum is not transient');
 	const own = {ownServer: uuidOf(1), failedForMs: 500};
 	t.is(decide(facts({look: failed([2]), ...own})).gate, 'switching', "this node's brick is started again");
 	t.is(decide(facts({look: failed([1]), ...own})).gate, 'refusing', 'the others are missing');
 	t.is(decide(facts({look: failed([]), switching: 'a change'})).gate, 'switching');
 });
 
-test('nothing mounted: refusing, and switching during a change', t => {
+test('refuses without a mount, but makes writers wait during a change or startup', t => {
 	t.deepEqual(codes({look: undefined}), ['starting']);
 	t.is(decide(facts({look: undefined})).gate, 'refusing');
 	t.is(decide(facts({look: undefined, switching: 'a change'})).gate, 'switching');
 	t.is(decide(facts({look: undefined, mounting: true})).gate, 'switching', 'it will be there in a moment');
 });
 
-test('a change under way waits although everything agrees', t => {
+test('makes writers wait during a change although the set is verified', t => {
 	const decision = decide(facts({switching: 'node x joins'}));
 	t.is(decision.gate, 'switching');
 	t.is(decision.health, 'refusing');
 	t.is(decision.reasons[0]!.code, 'changing');
 });
 
-test('stopping closes before anything else', t => {
+test('closes the gate when stopping, before any other check', t => {
 	t.deepEqual(codes({stopping: true}), ['stopping']);
 	t.is(decide(facts({stopping: true})).gate, 'refusing');
 });
 
-test('a local directory is open while it answers', t => {
+test('is healthy on a local directory that responds', t => {
 	t.is(decide(facts({look: {kind: 'local'}, heals: undefined})).health, 'healthy');
 });
 
-test('a server that says why its brick is down is quoted, with and without quorum', t => {
+test("quotes a server's own reason for its stopped brick, with and without quorum", t => {
 	const bricksDown = new Map([[uuidOf(2), reasonFor.brickFull('/srv/b')]]);
-	const says = /its hekafsd says: .* the disk of \/srv\/b is full/;
+	const says = /its hekafsd reports: .* the disk of \/srv\/b is full/;
 	const [down] = decide(facts({look: seen([1, 3]), bricksDown})).reasons;
 	t.regex(down!.text, says);
 	const failed = {kind: 'failed', set: SET, reachable: new Set([uuidOf(1)]), problem: 'x'} as const;
@@ -163,7 +163,7 @@ test('a server that says why its brick is down is quoted, with and without quoru
 	}
 });
 
-test('an untrusted peer is named only while a server is down', t => {
+test('names an untrusted peer only while a server is down', t => {
 	const hints = [reasonFor.peerUntrusted('h3', 'it does not use TLS')];
 	const codes = (up: readonly number[]) =>
 		decide(facts({look: seen(up), hints})).reasons.map(({code}) => code);

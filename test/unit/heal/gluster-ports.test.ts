@@ -1,11 +1,11 @@
-/** What the ports do without GlusterFS. */
+/** Tests the parts of the GlusterFS ports that need no GlusterFS. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {oncePerBoot} from '../../../src/heal/gluster-ports.ts';
 
-test('a brick is searched once per boot, also when the note of the boot before is still there', async t => {
+test('runs an action once per boot, even if the file of an earlier boot remains', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-boot-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const file = join(directory, 'looked-through');
@@ -19,7 +19,7 @@ test('a brick is searched once per boot, also when the note of the boot before i
 		await oncePerBoot(file, search);
 		t.is(searched, expected);
 	}
-	// As version 0.2.0 left it, and as another boot did.
+	// The file as version 0.2.0 wrote it, and as another boot wrote it.
 	for (const before of ['', '00000000-0000-4000-8000-000000000000\n']) {
 		writeFileSync(file, before);
 		searched = 0;

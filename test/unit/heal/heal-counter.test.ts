@@ -13,7 +13,7 @@ const turn = async (counter: HealCounter, nowMs: number, heals: Heals | Error): 
 		async () => (heals instanceof Error ? Promise.reject(heals) : Promise.resolve(heals)),
 	);
 
-test('unknown until two counts in a row find nothing', async t => {
+test('is unknown until two consecutive counts are zero', async t => {
 	const counter = new HealCounter();
 	t.is(counter.heals, undefined);
 	await turn(counter, 0, clean);
@@ -22,7 +22,7 @@ test('unknown until two counts in a row find nothing', async t => {
 	t.deepEqual(counter.heals, clean);
 });
 
-test('counts seldom while nothing happens, at once after a disturbance', async t => {
+test('counts rarely in the steady state, and at once after an invalidation', async t => {
 	const counter = new HealCounter();
 	await turn(counter, 0, clean);
 	await turn(counter, 2000, clean);
@@ -39,7 +39,7 @@ test('counts seldom while nothing happens, at once after a disturbance', async t
 	t.is(counted, 1);
 });
 
-test('who wants to rely on the answer waits for a write under way, and not for ever', async t => {
+test('trusts pending entries only after writes in progress had time to finish', async t => {
 	const counter = new HealCounter();
 	t.false(counter.isKnown(-60_000));
 	counter.disturb();
@@ -48,13 +48,13 @@ test('who wants to rely on the answer waits for a write under way, and not for e
 	t.false(counter.isKnown(0));
 	t.true(counter.isKnown(-10_000));
 	await turn(counter, 2000, {...busy, unreachable: 1});
-	t.true(counter.isKnown(0), 'that does not pass soon');
+	t.true(counter.isKnown(0), 'an unreachable server is not transient');
 	await turn(counter, 4000, clean);
 	await turn(counter, 6000, clean);
 	t.true(counter.isKnown(0));
 });
 
-test('on a busy machine, pending entries are not believed from a count that began too early', async t => {
+test('distrusts pending entries from a slow count that began too early', async t => {
 	const counter = new HealCounter();
 	let nowMs = 0;
 	const slowly = async (atMs: number, heals: Heals): Promise<void> => {
@@ -79,7 +79,7 @@ test('on a busy machine, pending entries are not believed from a count that bega
 	t.deepEqual(counter.heals, clean);
 });
 
-test('one count of a write in flight does not unsettle a clean answer; two do', async t => {
+test('needs two non-zero counts to change a clean result', async t => {
 	const counter = new HealCounter();
 	await turn(counter, 0, clean);
 	await turn(counter, 2000, clean);
@@ -89,14 +89,14 @@ test('one count of a write in flight does not unsettle a clean answer; two do', 
 	t.deepEqual(counter.heals, busy);
 });
 
-test('after a disturbance a first count that finds something is told at once', async t => {
+test('reports the first non-zero count at once after an invalidation', async t => {
 	const counter = new HealCounter();
 	counter.disturb();
 	await turn(counter, 0, busy);
 	t.deepEqual(counter.heals, busy);
 });
 
-test('a count that fails makes the answer unknown', async t => {
+test('becomes unknown when a count fails', async t => {
 	const counter = new HealCounter();
 	await turn(counter, 0, clean);
 	await turn(counter, 2000, clean);
@@ -104,7 +104,7 @@ test('a count that fails makes the answer unknown', async t => {
 	t.is(counter.heals, undefined);
 });
 
-test('a count that takes long leaves the healing alone for three times as long, five seconds at most', async t => {
+test('pauses three times as long as a count took, but at most five seconds', async t => {
 	const counter = new HealCounter();
 	let now = 0;
 	let counts = 0;
@@ -135,7 +135,7 @@ test('a count that takes long leaves the healing alone for three times as long, 
 	t.is(await countedAfter(5000), 5000);
 });
 
-test('what is wrong although all servers agree counts as pending until it is mended', async t => {
+test('reports unblamed faults as pending until they are repaired', async t => {
 	const wrong = [2, 0, 0];
 	const counter = new HealCounter(async () => Promise.resolve(wrong.shift()!));
 	await turn(counter, 0, busy);
@@ -147,7 +147,7 @@ test('what is wrong although all servers agree counts as pending until it is men
 	t.deepEqual(counter.heals, clean);
 });
 
-test('a server that is too slow to be asked changes nothing, unless one went down', async t => {
+test('ignores a server that times out, unless one went down', async t => {
 	const counter = new HealCounter();
 	const late = {...clean, unreachable: 1};
 	for (const at of [0, 2000]) await turn(counter, at, clean);
@@ -158,7 +158,7 @@ test('a server that is too slow to be asked changes nothing, unless one went dow
 	t.deepEqual(counter.heals, late);
 });
 
-test('while a server is away counts become rare; when it is back they are not', async t => {
+test('backs off while a server is unreachable, and not after it returns', async t => {
 	const counter = new HealCounter();
 	const away = {...busy, unreachable: 1};
 	const counts = async (fromMs: number, heals: Heals): Promise<number> => {
@@ -184,7 +184,7 @@ for (const [what, before] of Object.entries({
 	'a server that is retired now': {...busy, unreachable: 1},
 	'a split brain that is repaired now': {...busy, splitBrain: 1},
 }))
-	test(`a command does not end with the count of ${what}`, async t => {
+	test(`does not rely on the old count of ${what}`, async t => {
 		const counter = new HealCounter();
 		counter.disturb();
 		await turn(counter, 0, before);
@@ -197,7 +197,7 @@ for (const [what, before] of Object.entries({
 		t.deepEqual(counter.heals, clean);
 	});
 
-test('a count that began before a disturbance is dropped, and the next one is not put off', async t => {
+test('discards a count that began before an invalidation, without delaying the next', async t => {
 	const counter = new HealCounter();
 	const counting = turn(counter, 0, {...clean, unreachable: 1});
 	counter.disturb();

@@ -13,7 +13,7 @@ const tree = initialTree({
 });
 const entry = (path: string): InitialFile | undefined => tree.find(e => e.path === path);
 
-test('each directory comes before its content, each path once', t => {
+test('lists each path once, and each directory before its content', t => {
 	const seen = new Set<string>();
 	for (const {kind, path} of tree) {
 		const parent = path.includes('/') ? path.slice(0, path.lastIndexOf('/')) : undefined;
@@ -23,7 +23,7 @@ test('each directory comes before its content, each path once', t => {
 	}
 });
 
-test('nodes are servers and members, with their names', t => {
+test('lists servers and members with their addresses', t => {
 	const nodes = tree.filter(e => /^nodes\/[^/]+$/.test(e.path)).map(e => e.path);
 	t.deepEqual(
 		nodes,
@@ -36,7 +36,7 @@ test('nodes are servers and members, with their names', t => {
 	t.is(entry(`nodes/${uuidOf(3)}/address`), undefined);
 });
 
-test('what is secret is root’s, the rest can be read', t => {
+test('restricts the keys directory to root and leaves the rest readable', t => {
 	t.like(entry('keys'), {kind: 'dir', mode: 0o700});
 	for (const path of ['nodes', 'bricks', 'volumes', 'tenants'])
 		t.like(entry(path), {kind: 'dir', mode: 0o755});
@@ -44,7 +44,7 @@ test('what is secret is root’s, the rest can be read', t => {
 	t.like(entry('filesystem'), {content: `${FS}\n`});
 });
 
-test('nothing of the machinery’s, and no filesystem id for a local directory', t => {
+test('has no internal metadata, and no filesystem ID for a local directory', t => {
 	t.false(tree.some(e => e.path.startsWith('.hekafs')));
 	t.false(
 		initialTree({filesystemId: undefined, servers: [], members: []}).some(e => e.path === 'filesystem'),

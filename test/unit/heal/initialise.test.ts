@@ -17,11 +17,11 @@ const NAMES = ['README', 'format', 'link', 'tenants', 'volumes'];
 
 const storeOf = (tree: MemoryTree, carry: Carry = atOnce): Store => memoryStore(tree, {}, carry, atOnce);
 
-/** Carries out `count` changes, then nothing more, as a process that is killed. */
+/** Performs `count` changes and fails all later ones, like a process that is killed. */
 const cutOffAfter = (count: number): {readonly carry: Carry; readonly done: () => number} => {
 	let done = 0;
 	const carry: Carry = async (_what, effect) => {
-		if (done >= count) throw new Error('cut off');
+		if (done >= count) throw new Error('interrupted');
 		done++;
 		return atOnce(_what, effect);
 	};
@@ -34,24 +34,24 @@ const namesIn = (tree: MemoryTree): readonly string[] =>
 const attempt = async (store: Store): Promise<unknown> =>
 	initialise(store, TREE, 'again').catch((error: unknown) => error);
 
-/** How many changes a whole run makes. */
+/** Counts the changes of an uninterrupted run. */
 const wholeRun = async (): Promise<number> => {
 	const {carry, done} = cutOffAfter(Infinity);
 	await initialise(storeOf(new MemoryTree(), carry), TREE, 'first');
 	return done();
 };
 
-test('fills an empty filesystem, and is refused when there is anything', async t => {
+test('fills an empty filesystem and refuses a populated one', async t => {
 	const tree = new MemoryTree();
 	t.is(await initialise(storeOf(tree), TREE, 'first'), NAMES.length);
 	t.deepEqual(namesIn(tree), NAMES);
 	t.is(tree.text('tenants/one'), 'ours\n');
 	t.is(tree.read('.hekafs/init'), undefined);
 	t.deepEqual(tree.below('.hekafs/staging'), []);
-	await t.throwsAsync(initialise(storeOf(tree), TREE, 'second'), {message: /populated already.*README/});
+	await t.throwsAsync(initialise(storeOf(tree), TREE, 'second'), {message: /already populated.*README/});
 });
 
-test('files of users are told from those that init has made', async t => {
+test('distinguishes user files from the initial tree', async t => {
 	const members = [{uuid: uuidOf(2), addresses: ['h2', 'alias']}];
 	const made = initialTree({filesystemId: FS, servers: [serverOf(1)], members});
 	const holdsTree = async (tree: readonly InitialFile[]): Promise<boolean> => {
@@ -75,7 +75,7 @@ test('files of users are told from those that init has made', async t => {
 	t.false(await holdsTree([fileOf('filesystem', 'ext4\n')]));
 });
 
-test('cut off anywhere and repeated, it is whole', async t => {
+test('completes the tree when repeated after an interruption at any point', async t => {
 	const count = await wholeRun();
 	t.true(count > 10);
 	for (let cut = 1; cut < count; cut++) {
@@ -83,14 +83,14 @@ test('cut off anywhere and repeated, it is whole', async t => {
 		await t.throwsAsync(initialise(storeOf(tree, cutOffAfter(cut).carry), TREE, 'first'));
 		tree.locks.clear();
 		await attempt(storeOf(tree));
-		t.deepEqual(namesIn(tree), NAMES, `cut off after ${cut} of ${count} changes`);
+		t.deepEqual(namesIn(tree), NAMES, `interrupted after ${cut} of ${count} changes`);
 		t.is(tree.text('tenants/one'), 'ours\n');
 		t.is(tree.read('.hekafs/init'), undefined);
 		t.deepEqual(tree.below('.hekafs/staging'), []);
 	}
 });
 
-test('what a large attempt has left is removed name by name, as one call for all of it would be late', async t => {
+test('removes a leftover staging tree entry by entry, to meet each deadline', async t => {
 	const tree = new MemoryTree();
 	await t.throwsAsync(initialise(storeOf(tree, cutOffAfter(9).carry), TREE, 'first'));
 	tree.locks.clear();
@@ -110,7 +110,7 @@ test('what a large attempt has left is removed name by name, as one call for all
 	t.deepEqual(namesIn(tree), NAMES);
 });
 
-test('cut off, and GlusterFS denies the file that tells of it: the next attempt completes it', async t => {
+test('completes an interrupted run despite a spurious ENOENT for the intent file', async t => {
 	const count = await wholeRun();
 	for (let cut = 1; cut < count; cut++) {
 		const tree = new MemoryTree();
@@ -118,11 +118,11 @@ test('cut off, and GlusterFS denies the file that tells of it: the next attempt 
 		tree.locks.clear();
 		await attempt({...storeOf(tree), readAgain: async () => Promise.resolve(null)});
 		await attempt(storeOf(tree));
-		t.deepEqual(namesIn(tree), NAMES, `cut off after ${cut} of ${count} changes`);
+		t.deepEqual(namesIn(tree), NAMES, `interrupted after ${cut} of ${count} changes`);
 	}
 });
 
-test('cut off and repeated, it leaves alone what was made under its names meanwhile', async t => {
+test('does not overwrite entries that were created after an interruption', async t => {
 	const count = await wholeRun();
 	let refusedFor = 0;
 	for (let cut = 1; cut < count; cut++) {
@@ -140,14 +140,14 @@ test('cut off and repeated, it leaves alone what was made under its names meanwh
 		}
 		const all = new Map(tree.entries);
 		const result = await attempt(storeOf(tree));
-		const where = `cut off after ${cut} of ${count} changes`;
+		const where = `interrupted after ${cut} of ${count} changes`;
 		for (const [path, entry] of all)
 			if (!path.startsWith('.hekafs')) t.is(tree.read(path), entry, `${path}, ${where}`);
-		// What is in the way is named, and once it is away the rest follows.
+		// The error names the conflicting entries. Once they are gone, init completes.
 		const taken = NAMES.filter(name => !before.includes(name));
 		if (tree.read('.hekafs/init') === undefined || taken.length === 0) continue;
 		refusedFor++;
-		t.regex((result as Error).message, new RegExp(`cut off.*${taken.slice(0, 3).join(', ')}`), where);
+		t.regex((result as Error).message, new RegExp(`interrupted.*${taken.slice(0, 3).join(', ')}`), where);
 		for (const path of all.keys())
 			if (taken.some(name => path === name || path.startsWith(`${name}/`))) tree.write(path, undefined);
 		await attempt(storeOf(tree));
@@ -157,7 +157,7 @@ test('cut off and repeated, it leaves alone what was made under its names meanwh
 	t.true(refusedFor > 3);
 });
 
-test('another node that holds the lock is waited for by whoever asks', async t => {
+test('fails with HEKAFS_BUSY while another node holds the lock', async t => {
 	const tree = new MemoryTree();
 	tree.write('.hekafs', {kind: 'dir'});
 	tree.locks.set('.hekafs/lock', {});

@@ -2,10 +2,11 @@ import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {prepare, startHealingFenced} from '../../../src/heal/local-brick.ts';
 import {type ServerSet} from '../../../src/membership/server-set.ts';
+import {type Bricks} from '../../../src/heal/ports.ts';
 import {setOf} from '../../support/sets.ts';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
-/** Node 3 of three servers, whose brick can't be moved any more. */
+/** Three servers, with a read-only disk on node 3 so that its brick cannot be archived. */
 const withDeadDisk = async () => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2, 3]});
 	await run.rest();
@@ -14,7 +15,7 @@ const withDeadDisk = async () => {
 	return {run, machine, old: machine.state!.brick!.directory};
 };
 
-test('a server leaves though its brick can not be moved aside; it is kept, and never served again', async t => {
+test('retires a server whose brick cannot be archived, and never serves that brick again', async t => {
 	const {run, machine, old} = await withDeadDisk();
 	await run.require({kind: 'retire', node: 3, subject: 3});
 	await run.rest();
@@ -30,7 +31,7 @@ test('a server leaves though its brick can not be moved aside; it is kept, and n
 	t.true(machine.directories.has(old));
 });
 
-test('nor does that keep one from the filesystem that was retired while it was away', async t => {
+test('lets a node that was retired while down use the filesystem although its brick cannot be archived', async t => {
 	const {run, machine, old} = await withDeadDisk();
 	run.cluster.powerOff(3);
 	await run.pass(5000);
@@ -39,13 +40,13 @@ test('nor does that keep one from the filesystem that was retired while it was a
 	t.is(machine.state?.retired?.directory, old);
 });
 
-test('a new brick that another server can’t connect to does not join', async t => {
+test('refuses a new brick that another server cannot connect to', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
 	await run.rest();
 	const machine = run.cluster.machine(1);
 	machine.isWalledOff = true;
 	const refused = await run.request({kind: 'serve', node: 2});
-	t.regex(JSON.stringify(refused), /server 00000001.* can't connect to the new brick at /);
+	t.regex(JSON.stringify(refused), /server 00000001.* cannot connect to the new brick at /);
 	await run.rest();
 	t.deepEqual(run.servers(), [1]);
 	machine.isWalledOff = false;
@@ -54,7 +55,7 @@ test('a new brick that another server can’t connect to does not join', async t
 	t.deepEqual(run.servers(), [1, 2]);
 });
 
-test('a server whose whole state directory is on a dead disk can leave', async t => {
+test('retires a server whose whole state directory is on a dead disk', async t => {
 	const {run, machine, old} = await withDeadDisk();
 	const {stateStore} = run.cluster.daemon(3).node.ports;
 	const write = (): never => {
@@ -68,7 +69,7 @@ test('a server whose whole state directory is on a dead disk can leave', async t
 	t.is(run.cluster.machine(1).state?.set.servers.length, 2);
 });
 
-test('no self-heal daemon is started for a change that was undone while it waited for its turn', async t => {
+test('starts no self-heal daemon for a change that was rolled back meanwhile', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
 	await run.rest();
 	const {node} = run.cluster.daemon(1);
@@ -92,15 +93,17 @@ const withDeadServer = async (): Promise<SimulatedRun> => {
 	return run;
 };
 
-test('no index is saved for a change that was undone while it waited for its turn', async t => {
+test('saves no index for a change that was rolled back meanwhile', async t => {
 	const first = await withDeadServer();
 	const pending = () => first.cluster.machine(2).state!.pending;
-	Object.assign(first.cluster.daemon(1).node.ports.bricks, {blames: async () => Promise.resolve(1)});
+	Object.assign(first.cluster.daemon(1).node.ports.bricks, {
+		blames: async () => Promise.resolve(1),
+	} satisfies Partial<Bricks>);
 	void first.begin({kind: 'retire', node: 1, subject: 3});
 	await first.pass(10_000, () => pending() !== null);
 	const {change} = pending()!;
 
-	// The same cluster once more, before that change.
+	// An identical cluster, before that change.
 	const run = await withDeadServer();
 	const {node} = run.cluster.daemon(2);
 	const preparing = prepare(node, change);
@@ -111,7 +114,7 @@ test('no index is saved for a change that was undone while it waited for its tur
 });
 
 for (const shrinks of [true, false])
-	test(`retiring a dead server ${shrinks ? 'waits while its backlog shrinks' : 'gives up when nothing moves'}`, async t => {
+	test(`retiring a dead server ${shrinks ? 'waits while its backlog shrinks' : 'gives up without progress'}`, async t => {
 		const run = await withDeadServer();
 		const {ports} = run.cluster.daemon(1).node;
 		const healedAtMs = ports.now() + 40_000;
@@ -119,7 +122,7 @@ for (const shrinks of [true, false])
 			const leftMs = Math.max(0, healedAtMs - ports.now());
 			return Promise.resolve(among.length === 1 && shrinks ? leftMs : Math.min(1, leftMs));
 		};
-		Object.assign(ports.bricks, {blames});
+		Object.assign(ports.bricks, {blames} satisfies Partial<Bricks>);
 		const outcome = await run.request({kind: 'retire', node: 1, subject: 3});
 		t.is(run.cluster.machine(1).state!.set.servers.length, shrinks ? 2 : 3, JSON.stringify(outcome));
 	});

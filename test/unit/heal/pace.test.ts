@@ -1,8 +1,8 @@
-/** How often a node looks after things while nobody uses it. */
+/** Tests how often a node without users runs its background work. */
 import test from 'ava';
 import {SimulatedRun} from '../../support/simulated-run.ts';
 
-test('a node takes its time while nobody asks it for anything; a server not with what the cluster needs', async t => {
+test('slows background work on an unused node, except work that a server does for the cluster', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1]});
 	await run.rest();
 	await run.pass(60_000);
@@ -12,7 +12,7 @@ test('a node takes its time while nobody asks it for anything; a server not with
 		return node.paceOf(1000);
 	};
 	t.is(paceOf(2, 60_000), 3000);
-	t.is(paceOf(2, 10_000), 1000, 'a health check each ten seconds');
+	t.is(paceOf(2, 10_000), 1000, 'a health check every ten seconds');
 	t.is(paceOf(1, 60_000), 3000);
 	t.is(run.cluster.daemon(1).node.paceOf(1000, 'the cluster'), 1000);
 	t.is(run.cluster.daemon(2).node.paceOf(1000, 'the cluster'), 1000, 'it was used ten seconds ago');
@@ -20,7 +20,7 @@ test('a node takes its time while nobody asks it for anything; a server not with
 	t.is(paceOf(2, 60_000), 1000, 'a watcher or a hook waits for changes');
 });
 
-test('a config server without users looks at its brick at each turn, and through its mount at every third', async t => {
+test('checks the brick every tick and probes the mount every third on an unused config server', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
 	await run.rest();
 	await run.pass(60_000);
@@ -31,7 +31,7 @@ test('a config server without users looks at its brick at each turn, and through
 		const [running, up] = [ports.bricks.running.bind(ports.bricks), current!.up.bind(current)];
 		ports.bricks.running = async (...args) => (count.brick++, running(...args));
 		Object.assign(current!, {up: async () => (count.mount++, up())});
-		// The simulation's discovery would add turns.
+		// The simulation's discovery would add ticks.
 		run.cluster.daemon(number).loop.learnt = () => undefined;
 		return count;
 	});
@@ -44,10 +44,10 @@ test('a config server without users looks at its brick at each turn, and through
 	const {node} = run.cluster.daemon(2);
 	t.is(node.clusterSize, 2);
 	node.ports.gate.set({...node.ports.gate.view(), degraded: true});
-	t.is(node.paceOf(1000), 1000, 'not while something is wrong');
+	t.is(node.paceOf(1000), 1000, 'not while degraded');
 });
 
-test('no node counts heals while the indices of all config servers are empty', async t => {
+test('counts no heals while the indices of all config servers are empty', async t => {
 	const run = new SimulatedRun({nodes: 3, seed: 1, servers: [1, 2]});
 	await run.rest();
 	await run.pass(60_000);
@@ -71,16 +71,16 @@ test('no node counts heals while the indices of all config servers are empty', a
 	t.deepEqual(
 		[1, 2, 3].map(number => loopOf(number).heals?.pending),
 		[7, 7, 7],
-		'the others count as soon as they hear of it',
+		'the other nodes count as soon as a server reports heals',
 	);
 });
 
-test('idle nodes look the more seldom the more nodes there are, and as often as ever once they are used', async t => {
+test('probes less often on an idle node the larger the cluster, and normally once it is used', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1]});
 	await run.rest();
 	await run.pass(60_000);
 	const {node, loop} = run.cluster.daemon(2);
-	// It would tell the true size.
+	// Discovery would reset the cluster size.
 	loop.learnt = () => undefined;
 	let looks = 0;
 	const up = node.current!.up.bind(node.current);
@@ -94,12 +94,12 @@ test('idle nodes look the more seldom the more nodes there are, and as often as 
 	const {gate} = node.ports;
 	t.is(node.askingPaceOf(1000), 12_000);
 	gate.set({...gate.view(), degraded: true});
-	t.is(node.askingPaceOf(1000), 3000, 'a server is away');
+	t.is(node.askingPaceOf(1000), 3000, 'a server is down');
 	Object.assign(node.ports.overlay, {idleForMs: () => 0});
 	t.is(await secondsApart(100), 1);
 });
 
-test('a node without users looks at once when it hears of a newer set', async t => {
+test('probes at once on an unused node that learns of a newer set', async t => {
 	const run = new SimulatedRun({nodes: 2, seed: 1, servers: [1, 2]});
 	await run.rest();
 	await run.pass(60_000);

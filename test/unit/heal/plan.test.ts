@@ -30,9 +30,9 @@ const refusal = (result: PlanResult): string =>
 const request = {newFilesystemId: FS, found: false};
 const unknown = {kind: 'unknown', reasons: [reasonFor.markersUnreadable('ENOTCONN')]} as const;
 
-// — found —
+// — bootstrap —
 
-test('found: the first server, nobody else has one', t => {
+test('bootstrap: plans the first server if no peer has a filesystem', t => {
 	const result = planFound(observationOf(1, null), request);
 	t.deepEqual(steps(result), [
 		'prepareBrick',
@@ -48,20 +48,20 @@ test('found: the first server, nobody else has one', t => {
 	t.deepEqual(result.steps[1], {kind: 'startBricks', servers: [], fresh: true});
 	t.like(result.steps[3], {record: recordOf(setOf(1, [1]))});
 	t.like(result.steps[4], {marker: {...serverOf(1), since: 1, filesystemId: FS}});
-	t.regex(result.warnings[0]!, /only copy/);
+	t.regex(result.warnings[0]!, /only replica/);
 	const alone = planFound({...observationOf(1, null), members: []}, request);
-	t.regex(alone.kind === 'plan' ? alone.warnings[0]! : '', /alone .*hfs_config join/);
+	t.regex(alone.kind === 'plan' ? alone.warnings[0]! : '', /no peers.*hfs_config join/);
 });
 
-test('found: refused while a member can’t be asked, unless the operator says so', t => {
+test('bootstrap: refuses while a member is unreachable, unless --found is given', t => {
 	for (const answer of [silent, {kind: 'invalid', problem: 'not JSON', address: 'h3'} as const, undefined]) {
 		const o = withAnswers(observationOf(1, null), [3, answer]);
-		t.regex(refusal(planFound(o, request)), /^HEKAFS_REFUSED.*can't be asked: h3 .*--found/);
+		t.regex(refusal(planFound(o, request)), /^HEKAFS_REFUSED.*are unreachable: h3 .*--found/);
 		t.is(planFound(o, {...request, found: true}).kind, 'plan');
 	}
 });
 
-test('found: refused beside a cluster that this node has not joined, unless the operator says so', t => {
+test('bootstrap: refuses next to a cluster that this node has not joined, unless --found is given', t => {
 	const beside = (has: 'nothing' | 'keyring') =>
 		withAnswers(observationOf(1, null), [3, {kind: 'untrusted', problem: '', has}]);
 	t.regex(refusal(planFound(beside('keyring'), request)), /^HEKAFS_NOT_JOINED.*h3 .*hfs_config join TOKEN/);
@@ -69,27 +69,27 @@ test('found: refused beside a cluster that this node has not joined, unless the 
 	t.is(planFound(beside('nothing'), request).kind, 'plan');
 });
 
-test('found: a peer without a UUID counts as one that can’t be asked', t => {
+test('bootstrap: treats a peer without a UUID as unreachable', t => {
 	const o = {...observationOf(1, null), unidentified: ['h9']};
-	t.regex(refusal(planFound(o, request)), /can't be asked: h9/);
+	t.regex(refusal(planFound(o, request)), /are unreachable: h9/);
 });
 
-test('found: refused while the members are not known, unless the operator says so', t => {
+test('bootstrap: refuses while the members are unknown, unless --found is given', t => {
 	const o: ClusterObservation = {...observationOf(1, null), members: null, answers: new Map()};
-	t.regex(refusal(planFound(o, request)), /members .* not known.*gluster peer status.*--found/);
+	t.regex(refusal(planFound(o, request)), /cannot list the members.*gluster peer status.*--found/);
 	t.is(planFound(o, {...request, found: true}).kind, 'plan');
 });
 
-test('found: refused where there is a filesystem, whatever the operator says', t => {
+test('bootstrap: refuses if a filesystem exists, even with --found', t => {
 	const o = withAnswers(observationOf(1, null), [2, answerOf(2, setOf(1, [2]))]);
-	t.regex(refusal(planFound(o, {...request, found: true})), /already: node h2 .*joins it/);
-	t.regex(refusal(planFound(observationOf(1, setOf(1, [1])), request)), /is a config server already/);
+	t.regex(refusal(planFound(o, {...request, found: true})), /already exists: node h2 .*one of its servers/);
+	t.regex(refusal(planFound(observationOf(1, setOf(1, [1])), request)), /is already a config server/);
 	t.regex(refusal(planFound(observationOf(4, setOf(1, [1])), request)), new RegExp(`belongs to .* ${FS}`));
 	const noState = {...observationOf(4, setOf(1, [1])), state: undefined};
 	t.regex(refusal(planFound(noState, request)), /belongs to the config filesystem that it has mounted/);
 });
 
-test('found: one that was cut off begins anew under the same id', t => {
+test('bootstrap: restarts with the same ID after an interruption', t => {
 	const o = {...observationOf(1, null), state: {...stateOf(1, setOf(1, [1])), founding: true}};
 	const result = planServe(o, {newFilesystemId: filesystemOf(9), found: false});
 	t.is(result.kind, 'plan');
@@ -98,7 +98,7 @@ test('found: one that was cut off begins anew under the same id', t => {
 
 // — join —
 
-test('join: a third server', t => {
+test('join: plans the steps for a third server', t => {
 	const result = planJoin(observationOf(3, setOf(4, [1, 2])));
 	t.deepEqual(steps(result), [
 		'lock',
@@ -140,15 +140,15 @@ test('join: a third server', t => {
 	t.like(marker, {marker: {uuid: uuidOf(3), since: 5}});
 });
 
-test('join: who joins stands last, whatever its UUID: an empty brick breaks no ties; two are warned about', t => {
+test('join: puts the new server last, so that an empty brick breaks no ties, and warns about two', t => {
 	const result = planJoin(observationOf(1, setOf(1, [2])));
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
 	t.is(result.to.servers[0]!.uuid, uuidOf(2));
-	t.regex(result.warnings[0]!, /^Two config servers: without h2 /);
+	t.regex(result.warnings[0]!, /^Two config servers: writes stop if h2 /);
 });
 
-test('join: an attempt above all that anybody knows to be over', t => {
+test('join: uses an attempt above all that any node reports as aborted', t => {
 	const o = observationOf(3, setOf(4, [1, 2]));
 	const closed = firstAttempt(9);
 	const result = planJoin(withAnswers(o, [2, answerOf(2, setOf(4, [1, 2]), {closed})]));
@@ -157,12 +157,12 @@ test('join: an attempt above all that anybody knows to be over', t => {
 	return t.not(setIdOf(result.to), setIdOf(setOf(5, [1, 2, 3], FS, firstAttempt(3))));
 });
 
-test('join: four survive no more than three', t => {
+test('join: warns that four servers tolerate no more failures than three', t => {
 	const result = planJoin(observationOf(4, setOf(1, [1, 2, 3])));
 	t.regex(result.kind === 'plan' ? result.warnings[0]! : '', /^4 config servers/);
 });
 
-test('join: who doesn’t answer isn’t waited for, if it isn’t a server', t => {
+test('join: does not wait for an unreachable client', t => {
 	const result = planJoin(withAnswers(observationOf(3, setOf(1, [1, 2])), [4, silent]));
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
@@ -173,8 +173,8 @@ test('join: who doesn’t answer isn’t waited for, if it isn’t a server', t 
 const joining = observationOf(3, setOf(2, [1, 2]));
 const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]> = [
 	['nothing mounted', {...joining, verdict: undefined}, /not mounted.*status/],
-	['not verified', {...joining, verdict: unknown}, /only while it is verified: .*ENOTCONN/],
-	['a server already', observationOf(2, setOf(2, [1, 2])), /is a config server already/],
+	['not verified', {...joining, verdict: unknown}, /until it is verified: .*ENOTCONN/],
+	['already a server', observationOf(2, setOf(2, [1, 2])), /is already a config server/],
 	[
 		'a server down',
 		withAnswers({...joining, up: uuids(1)}, [2, silent]),
@@ -182,17 +182,17 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 	],
 	['a brick that is restarted', {...joining, up: uuids(1)}, /^HEKAFS_BUSY: the brick of .*h2 .* is down/],
 	['a server’s hekafsd down', withAnswers(joining, [2, silent]), /UNREACHABLE.*h2 .*connection refused/],
-	['a server that is no member', withAnswers(joining, [2, undefined]), /h2 .*not among the members/],
+	['a server that is not a member', withAnswers(joining, [2, undefined]), /h2 .*not a member/],
 	['heals pending', {...joining, heals: {pending: 2, splitBrain: 0}}, /^HEKAFS_BUSY: 2 heals/],
-	['split brain', {...joining, heals: {pending: 2, splitBrain: 1}}, /^HEKAFS_REFUSED: 1 files/],
-	['members unknown', {...joining, members: null}, /members .* not known.*gluster peer status/],
+	['split brain', {...joining, heals: {pending: 2, splitBrain: 1}}, /^HEKAFS_REFUSED: 1 file is/],
+	['members unknown', {...joining, members: null}, /cannot list the members.*gluster peer status/],
 	[
 		'an old brick in the way',
 		{...joining, state: {...stateOf(1, setOf(1, [1]))}},
-		/^HEKAFS_BUSY.*moved aside/,
+		/^HEKAFS_BUSY.*not been archived/,
 	],
 	[
-		'servers that don’t know it',
+		'no server knows this node',
 		withAnswers(
 			joining,
 			[1, answerOf(1, setOf(2, [1, 2]), {members: []})],
@@ -203,10 +203,10 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 	[
 		'a second filesystem',
 		withAnswers(joining, [4, answerOf(4, setOf(1, [4], filesystemOf(2)))]),
-		/node h4 .*Two config filesystems.*mv \S+state\.json /,
+		/node h4 .*Choose the filesystem to keep.*mv \S+state\.json /,
 	],
 	[
-		'sixteen already',
+		'already sixteen servers',
 		observationOf(
 			20,
 			setOf(
@@ -220,15 +220,18 @@ const refusedJoins: ReadonlyArray<readonly [string, ClusterObservation, RegExp]>
 for (const [name, o, expected] of refusedJoins)
 	test(`join refused: ${name}`, t => t.regex(refusal(planJoin(o)), expected));
 
-test('join: heals that could not be counted are left to the look under the lock', t => {
+test('join: leaves uncounted heals to the check under the lock', t => {
 	t.is(planJoin({...joining, heals: null}).kind, 'plan');
 });
 
-test('serve founds or joins', t => {
+test('serve: chooses between bootstrap and join', t => {
 	t.is(planServe(observationOf(1, null), request).kind, 'plan');
 	t.is(steps(planServe(joining, request))[0], 'lock');
-	// It belongs to a filesystem that it has not mounted: never a second one.
-	t.regex(refusal(planServe({...joining, verdict: undefined}, {...request, found: true})), /only while/);
+	// A node whose filesystem is not mounted must never bootstrap a second one.
+	t.regex(
+		refusal(planServe({...joining, verdict: undefined}, {...request, found: true})),
+		/until it is verified/,
+	);
 });
 
 // — retire —
@@ -237,7 +240,7 @@ const three = setOf(3, [1, 2, 3]);
 const retire = (o: ClusterObservation, n: number, force = false): PlanResult =>
 	planRetire(o, {subject: uuidOf(n), force});
 
-test('retire: this node, alive', t => {
+test('retire: plans the steps for the local server', t => {
 	const result = retire(observationOf(2, three), 2);
 	t.deepEqual(steps(result), [
 		'lock',
@@ -272,7 +275,7 @@ test('retire: this node, alive', t => {
 	t.regex(result.warnings[0]!, /^Two/);
 });
 
-test('retire: this node without a brick has none to put aside', t => {
+test('retire: archives nothing on a node without a brick', t => {
 	const o = observationOf(2, three);
 	const result = retire({...o, state: {...o.state!, brick: null}}, 2);
 	t.false(steps(result).includes('setBrickAside'));
@@ -280,7 +283,7 @@ test('retire: this node without a brick has none to put aside', t => {
 
 const two = setOf(2, [1, 2]);
 
-/** The same after the loss of server n, which all others have noticed. */
+/** Returns the observation after the loss of server n, which all other nodes have detected. */
 const withoutServer = (o: ClusterObservation, set: ServerSet, n: number): ClusterObservation => {
 	const servers = set.servers.map(({uuid, address}) => ({uuid, address, up: uuid !== uuidOf(n)}));
 	const answers = NODES.filter(m => uuidOf(m) !== o.self.uuid).map(
@@ -289,7 +292,7 @@ const withoutServer = (o: ClusterObservation, set: ServerSet, n: number): Cluste
 	return {...withAnswers(o, ...answers), up: new Set([...o.up].filter(uuid => uuid !== uuidOf(n)))};
 };
 
-test('retire: a dead one, from a server and from another member', t => {
+test('retire: accepts a dead server, from a server and from a client', t => {
 	for (const n of [1, 4]) {
 		const o = withoutServer(observationOf(n, three), three, 3);
 		const result = retire({...o, heals: {pending: 9, splitBrain: 0}}, 3);
@@ -301,7 +304,7 @@ test('retire: a dead one, from a server and from another member', t => {
 	}
 });
 
-test('retire: the dead second of two, while the first has quorum', t => {
+test('retire: accepts the dead second server of two, since the first has quorum', t => {
 	const result = retire(withoutServer(observationOf(1, two), two, 2), 2);
 	t.is(result.kind, 'plan', refusal(result));
 	if (result.kind === 'plan') t.deepEqual(result.to, setOf(3, [1], FS, firstAttempt(1)));
@@ -309,44 +312,49 @@ test('retire: the dead second of two, while the first has quorum', t => {
 
 const gone = withoutServer(observationOf(1, three), three, 3);
 
-test('retire: one that is cut off from this node only, since a quorum decides', t => {
+test('retire: accepts a server that is partitioned only from this node, since a quorum decides', t => {
 	t.is(retire(withAnswers(gone, [4, answerOf(4, three)]), 3).kind, 'plan');
 });
 
-test('retire: a lost server whose address a new machine has', t => {
+test('retire: accepts a lost server whose address now belongs to another node', t => {
 	const other = {kind: 'invalid', problem: 'x', address: 'h3', other: uuidOf(4)} as const;
 	const result = retire(withAnswers(gone, [3, other]), 3);
 	t.is(result.kind, 'plan', refusal(result));
 });
 const refusedRetirements: ReadonlyArray<readonly [string, ClusterObservation, number, RegExp]> = [
 	['the last server', observationOf(1, setOf(5, [1])), 1, /last config server.*hfs_config serve/],
-	['a node that is none', observationOf(1, three), 4, /h4 .*is not a config server.*h1 .*h2 .*h3 /],
-	['a node that nobody knows', observationOf(1, three), 9, /^HEKAFS_REFUSED: 00000009.* h1 /],
-	['a live one: brick and hekafsd', observationOf(1, three), 2, /alive \(its brick is up\).*on that node/],
-	['a live one: only hekafsd', {...observationOf(1, three), up: uuids(1, 3)}, 2, /its hekafsd answers/],
-	['a live one: only the brick', withAnswers(observationOf(1, three), [2, silent]), 2, /its brick is up/],
+	['a node that is not a server', observationOf(1, three), 4, /h4 .*is not a config server.*h1 .*h2 .*h3 /],
+	['an unknown node', observationOf(1, three), 9, /^HEKAFS_REFUSED: 00000009.* h1 /],
 	[
-		'one at which something answers',
+		'a server with a live brick and hekafsd',
+		observationOf(1, three),
+		2,
+		/alive \(its brick is up\).*on that node/,
+	],
+	['a server with a live hekafsd', {...observationOf(1, three), up: uuids(1, 3)}, 2, /its hekafsd responds/],
+	['a server with a live brick', withAnswers(observationOf(1, three), [2, silent]), 2, /its brick is up/],
+	[
+		'a server whose address responds',
 		withAnswers(gone, [3, {kind: 'invalid', problem: 'x', address: 'h3'}]),
 		3,
-		/something answers at h3/,
+		/something responds at h3/,
 	],
 	['another brick restarted', {...gone, up: uuids(1)}, 3, /^HEKAFS_BUSY: the brick of .*h2 .*is down/],
 	['its own brick restarted', {...gone, up: uuids(2)}, 3, /^HEKAFS_BUSY: the brick of .*h1 .*is down/],
-	['another server’s hekafsd silent', withAnswers(gone, [2, silent]), 3, /h2 .*can't be asked/],
+	['another server’s hekafsd unreachable', withAnswers(gone, [2, silent]), 3, /cannot reach hekafsd .* h2 /],
 	['split brain', {...gone, heals: {pending: 0, splitBrain: 2}}, 3, /2 files are in split brain/],
 	[
 		'itself with heals pending',
 		{...observationOf(1, three), heals: {pending: 1, splitBrain: 0}},
 		1,
-		/1 heals/,
+		/1 heal is pending/,
 	],
-	['not verified', {...gone, verdict: unknown}, 3, /only while it is verified/],
+	['not verified', {...gone, verdict: unknown}, 3, /until it is verified/],
 	[
 		'two filesystems',
 		withAnswers(gone, [4, answerOf(4, setOf(1, [4], filesystemOf(2)))]),
 		3,
-		/Two config filesystems/,
+		/Choose the filesystem to keep/,
 	],
 ];
 for (const [name, o, n, expected] of refusedRetirements)
@@ -354,8 +362,8 @@ for (const [name, o, n, expected] of refusedRetirements)
 
 const halved = {...withoutServer(observationOf(2, two), two, 1), verdict: unknown};
 
-test('retire: the dead first of two needs the operator’s word', t => {
-	t.regex(refusal(retire(halved, 1)), /only cut off.*retire 00000001-.* --force/);
+test('retire: requires --force for the dead first server of two', t => {
+	t.regex(refusal(retire(halved, 1)), /only partitioned.*retire 00000001-.* --force/);
 	const result = retire(halved, 1, true);
 	t.deepEqual(steps(result), [
 		'closeGate',
@@ -378,34 +386,37 @@ test('retire: the dead first of two needs the operator’s word', t => {
 	t.true(result.warnings.some(w => /h1 .*never be started/.test(w)));
 });
 
-test('retire: the dead first of two, also while nothing is mounted', t => {
+test('retire: accepts the dead first server of two even if nothing is mounted', t => {
 	t.is(retire({...halved, verdict: undefined}, 1, true).kind, 'plan');
 });
 
-test('retire: the first of two, refused where it would be wrong', t => {
+test('retire: refuses --force where it would be unsafe', t => {
 	t.regex(refusal(retire({...halved, up: uuids(1, 2)}, 1, true)), /alive/);
 	t.regex(refusal(retire(withAnswers(halved, [1, answerOf(1, setOf(2, [1, 2]))]), 1, true)), /alive/);
 	const newer = withAnswers(halved, [3, answerOf(3, setOf(3, [1]), {servers: []})]);
-	t.regex(refusal(retire(newer, 1, true)), /knows epoch 3, this node only epoch 2.*h1 /s);
+	t.regex(refusal(retire(newer, 1, true)), /knows epoch 3, but this node only epoch 2.*h1 /s);
 	t.regex(
 		refusal(retire(withAnswers(halved, [3, answerOf(3, two)]), 1, true)),
 		/BUSY.*h3 .*has a connection/,
 	);
-	// Who can't be asked may know a newer set.
-	t.regex(refusal(retire(withAnswers(halved, [1, silent], [3, silent]), 1, true)), /can't be asked.*: h3 /);
+	// An unreachable member may know a newer set.
+	t.regex(
+		refusal(retire(withAnswers(halved, [1, silent], [3, silent]), 1, true)),
+		/unreachable members.*: h3 /,
+	);
 	const strangers = halved.members!.map(member => ({...member, joined: member.uuid !== uuidOf(3)}));
 	const withStranger = {...withAnswers(halved, [1, silent], [3, silent]), members: strangers};
 	t.is(retire(withStranger, 1, true).kind, 'plan', 'a peer that has not joined knows no set');
-	t.regex(refusal(retire({...halved, members: null}, 1, true)), /members of the cluster are not known/);
+	t.regex(refusal(retire({...halved, members: null}, 1, true)), /cannot list the members of the cluster/);
 	const member = {...withoutServer(observationOf(4, two), two, 1), verdict: unknown, up: uuids()};
 	t.regex(refusal(retire(member, 1, true)), /Run it on h2 /);
 	t.regex(refusal(retire({...halved, state: {...halved.state!, brick: null}}, 1, true)), /STATE_INVALID/);
-	t.regex(refusal(retire(halved, 2, true)), /only while it is verified/);
+	t.regex(refusal(retire(halved, 2, true)), /until it is verified/);
 });
 
-// — sentences —
+// — descriptions —
 
-test('every kind of step has a sentence of its own', t => {
+test('describes every kind of step differently', t => {
 	const plans = [
 		planFound(observationOf(1, null), request),
 		planJoin(joining),
@@ -425,7 +436,7 @@ test('every kind of step has a sentence of its own', t => {
 	for (const sentence of sentences.values()) t.regex(sentence, /^[a-z][^\n]+[^.]$/);
 	t.is(
 		describeStep({kind: 'startBricks', servers: [uuidOf(1)], fresh: true}),
-		`start the bricks of ${uuidOf(1)} and the new one of this node under the name of the new set, which cuts off clients of the old one`,
+		`start the brick on ${uuidOf(1)} and this node's new brick for the new set, which fences clients of the old set`,
 	);
 	t.regex(describeStep({kind: 'removeMarker', uuid: uuidOf(1)}), new RegExp(uuidOf(1)));
 });

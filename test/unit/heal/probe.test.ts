@@ -1,4 +1,4 @@
-/** What a look shows, and several in a row: a quorum that can be had again, a brick that does not answer. */
+/** Tests single probes, and the detection of a returning quorum and of a stuck brick. */
 import test from 'ava';
 import {BrickWatch, type Look, lookThrough, QuorumWatch, STUCK_AFTER_MS} from '../../../src/heal/probe.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
@@ -24,7 +24,10 @@ const seen = (...up: readonly number[]): Look => ({
 	},
 });
 
-/** @returns what a look says, with one of three servers away, when lookups find nothing at a path and below it */
+/**
+ * Probes a mount with one of three servers down, where lookups of `path` and below fail. Returns the problem or the
+ * result's kind.
+ */
 const lookWithout = async (path: string, {isListed}: {readonly isListed: boolean}): Promise<string> => {
 	const [whole, rest] = [treeOfSet(SET), treeOfSet(SET)];
 	for (const name of [path, ...rest.below(path)]) rest.write(name, undefined);
@@ -53,14 +56,14 @@ for (const path of ['.hekafs', '.hekafs/set', '.hekafs/markers', `.hekafs/marker
 		t.is(await lookWithout(path, {isListed: false}), 'seen');
 	});
 
-test('back when it was lost and enough bricks take connections, until the mount has them', t => {
+test('reports a quorum as back from when its bricks are reachable again until the mount reconnects', t => {
 	const watch = new QuorumWatch();
 	const after = (look: Look | undefined): boolean => {
 		watch.looked(look);
 		return watch.isBack;
 	};
 	t.false(after(undefined));
-	t.false(after(failed(1, 2, 3)), 'it never was lost: another trouble');
+	t.false(after(failed(1, 2, 3)), 'quorum was never lost, so the failure has another cause');
 	t.false(after(failed(1)));
 	t.false(after({kind: 'silent'}));
 	t.true(after(failed(1, 2)));
@@ -71,7 +74,7 @@ test('back when it was lost and enough bricks take connections, until the mount 
 	t.false(after(failed(1, 3)));
 });
 
-test('stuck when the others have been reached for a while and it has not; then the time begins anew', t => {
+test('reports a brick as stuck after it stays disconnected, then restarts the timeout', t => {
 	const watch = new BrickWatch();
 	let nowMs = 0;
 	const ask = (look: Look | undefined, keepsBrickStopped = false): boolean => {
@@ -89,7 +92,7 @@ test('stuck when the others have been reached for a while and it has not; then t
 	nowMs += 1;
 	t.false(ask(seen(2, 3)));
 	nowMs += STUCK_AFTER_MS;
-	t.false(ask({kind: 'silent'}), 'nobody knows');
+	t.false(ask({kind: 'silent'}), 'no evidence without a response');
 	t.false(ask(undefined));
 	t.false(ask(seen(2, 3)));
 	nowMs += STUCK_AFTER_MS;

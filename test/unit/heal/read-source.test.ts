@@ -1,12 +1,13 @@
-/** Where readings go, for each thing that a look at the mount may show. */
+/** Tests the choice of the read source for each probe result. */
 import test from 'ava';
 import {FAILURE_TOLERATED_MS, type Look} from '../../../src/heal/probe.ts';
-import {ANSWER_COUNTS_MS, BETTER_WAITS_MS, readsFrom} from '../../../src/heal/read-source.ts';
+import {type ReadFacts, ANSWER_COUNTS_MS, BETTER_WAITS_MS, readsFrom} from '../../../src/heal/read-source.ts';
 import {setOf, uuidOf} from '../../support/sample-set.ts';
 
 const LATE_MS = 60_000;
 const SET = setOf(3, 1, 2, 3);
-const facts = {
+const facts: ReadFacts = {
+	look: undefined,
 	switching: false,
 	runningForMs: LATE_MS,
 	mountFailed: false,
@@ -16,7 +17,7 @@ const facts = {
 	ownServer: undefined,
 };
 
-test('a mount that gives nothing leaves the copy; while the set changes, the end of that is waited for, not for ever', t => {
+test('falls back to the mirror for an unavailable mount, after a bounded wait during a change', t => {
 	t.is(readsFrom({...facts, look: {kind: 'local'}}), 'mount');
 	t.is(readsFrom({...facts, look: {kind: 'silent'}}), 'copy');
 	t.is(readsFrom({...facts, look: {kind: 'failed'} as Look}), 'copy');
@@ -25,18 +26,18 @@ test('a mount that gives nothing leaves the copy; while the set changes, the end
 	t.is(readsFrom({...long, look: {kind: 'failed'} as Look, switching: true}), 'copy');
 });
 
-test('a mount that has just answered a writer is not silent, whatever the last look says', t => {
+test('stays on a mount that has just served a write, even if the last probe timed out', t => {
 	const answered = {...facts, answeredMsAgo: 10};
 	t.is(readsFrom({...answered, look: {kind: 'silent'}}), 'mount');
 	t.is(readsFrom({...answered, answeredMsAgo: ANSWER_COUNTS_MS, look: {kind: 'silent'}}), 'copy');
 	t.is(readsFrom({...answered, look: {kind: 'failed'} as Look}), 'copy');
 });
 
-test('a copy that lacks changes of this node serves for a silent mount only when waiting has been in vain', t => {
+test('waits for the mount before using a mirror that lacks local writes', t => {
 	const lacking = {...facts, complete: false};
 	t.is(readsFrom({...lacking, look: {kind: 'silent'}}), 'mount');
 	t.is(readsFrom({...lacking, silentForMs: BETTER_WAITS_MS, look: {kind: 'silent'}}), 'copy');
-	// What the mount refuses to tell is waited for only when it passes by itself as a rule.
+	// A failing mount is waited for only if the failure is usually transient.
 	const failed = {
 		kind: 'failed',
 		problem: 'ENOTCONN',
@@ -53,7 +54,7 @@ test('a copy that lacks changes of this node serves for a silent mount only when
 	t.is(readsFrom({...lacking, silentForMs: FAILURE_TOLERATED_MS, look: failed}), 'copy');
 });
 
-test('before anything is mounted: the copy when mounting has failed, or has not come about for some seconds', t => {
+test('uses the mirror at startup once mounting fails or takes several seconds', t => {
 	t.is(readsFrom({...facts, look: undefined, runningForMs: 100}), 'mount');
 	t.is(readsFrom({...facts, look: undefined, runningForMs: 100, mountFailed: true}), 'copy');
 	t.is(readsFrom({...facts, look: undefined}), 'copy');

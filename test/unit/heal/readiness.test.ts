@@ -1,11 +1,14 @@
-/** Before a node is healthy all nodes have their locks back; in a large cluster that takes few requests. */
+/**
+ * A node is healthy only after all nodes have reclaimed their locks. Checking this must take few requests in a large
+ * cluster.
+ */
 import {setImmediate as tick} from 'node:timers/promises';
 import test from 'ava';
 import {HekafsError} from '../../../src/errors.ts';
 import {AllReady} from '../../../src/heal/readiness.ts';
 import {type Node} from '../../../src/heal/controller-state.ts';
 import {PeerHandler} from '../../../src/heal/reconfigure/peer-handler.ts';
-import {type PeerRequest} from '../../../src/heal/ports.ts';
+import {type OverlayControl, type PeerRequest} from '../../../src/heal/ports.ts';
 import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
@@ -23,9 +26,11 @@ const clusterOf = () => {
 		await nodes[n - 1]!.handler.locks({...request, reason: ''});
 	};
 	const nodes = NUMBERS.map((n): {readonly all: AllReady; readonly handler: PeerHandler} => {
-		const overlay = {keepLocks: async () => Promise.resolve(!state.withoutLocks.has(n))};
+		const overlay = {
+			keepLocks: async () => Promise.resolve(!state.withoutLocks.has(n)),
+		} satisfies Partial<OverlayControl>;
 		const ports = {overlay, peers: {post}};
-		// A cast, because a real Node needs some forty ports and fields; AllReady and `locks` read only these.
+		// The cast avoids building a complete node; the readiness check reads only these fields.
 		const node = {self: uuidOf(n), changing: false, ports} as unknown as Node;
 		const members = NUMBERS.map(each => ({
 			uuid: uuidOf(each),
@@ -39,14 +44,14 @@ const clusterOf = () => {
 	return {state, require: async (n: number) => nodes[n - 1]!.all.require(SET)};
 };
 
-test('when all nodes want to know at once, the requests grow with the nodes and not with their square', async t => {
+test('needs a linear number of requests when all nodes check at once', async t => {
 	const {state, require} = clusterOf();
 	await Promise.all(NUMBERS.map(require));
 	t.true(state.requests < 7 * NODES, `${state.requests}`);
 });
 
 for (const down of [[], [1], [1, 2, 3]])
-	test(`a node that lacks its locks holds up every other, also when ${down.length} config servers don't answer`, async t => {
+	test(`fails on every node while one lacks its locks, with ${down.length} of 3 config servers down`, async t => {
 		const {state, require} = clusterOf();
 		state.down = new Set(down);
 		state.withoutLocks.add(40);
@@ -55,10 +60,10 @@ for (const down of [[], [1], [1, 2, 3]])
 		await require(20);
 	});
 
-test('who asks during a round of questions gets the answers of a later one', async t => {
+test('gives a caller that arrives during a round the result of the next round', async t => {
 	const {state, require} = clusterOf();
 	const first = require(20);
-	// Until the server has sent its questions.
+	// Wait until the server has sent its requests.
 	while (state.requests < 2) await tick();
 	const before = state.requests;
 	await Promise.all([first, require(21)]);

@@ -51,36 +51,36 @@ const facts = (over: Partial<CorrectionFacts>): CorrectionFacts => ({
 });
 const kind = (over: Partial<CorrectionFacts>): string => chooseCorrection(facts(over)).kind;
 
-test('a node that is as it should be does nothing', t => {
+test('does nothing in the desired state', t => {
 	t.is(kind({}), 'none');
 	t.is(kind({state: undefined, newestKnown: undefined, mounted: undefined}), 'none');
 });
 
-test('a brick that does not run is started, before anything is mounted', t => {
+test('starts a stopped brick before mounting', t => {
 	t.is(kind({brickRunning: false, mounted: undefined}), 'start-brick');
 });
 
-test('a self-heal daemon that has died is started again, when there is nothing more urgent', t => {
+test('restarts a dead self-heal daemon if nothing is more urgent', t => {
 	t.is(kind({selfHealRunning: false}), 'start-self-heal');
 	t.is(kind({selfHealRunning: false, mountAlive: false}), 'adopt');
 	t.is(kind({selfHealRunning: false, state: stateOf({brick: null})}), 'none');
 });
 
-test('a brick that runs and does not answer is restarted', t => {
+test('restarts a brick that is running but unresponsive', t => {
 	t.is(kind({brickStuck: true}), 'restart-brick');
 	t.is(kind({brickStuck: true, brickRunning: false}), 'start-brick');
 	t.is(kind({brickStuck: true, state: stateOf({brick: null})}), 'none');
 });
 
-test('one that was taken back in time is replaced once the others are seen to agree', t => {
+test('rebuilds a rolled-back brick once the set is verified', t => {
 	t.is(kind({brickOutdated: true}), 'rebuild-brick');
 	t.is(kind({brickOutdated: true, mounted: undefined}), 'adopt');
 	t.is(kind({brickOutdated: true, decision: {...AGREED, verdict: 'unknown'}}), 'none');
 	t.is(kind({brickOutdated: true, selfHealRunning: false, state: stateOf({brick: null})}), 'none');
-	t.regex(describeCorrection({kind: 'rebuild-brick', directory: '/b'}), /put \/b aside/);
+	t.regex(describeCorrection({kind: 'rebuild-brick', directory: '/b'}), /archive the rolled-back brick \/b /);
 });
 
-test('a server that has left only for a new brick joins again', t => {
+test('rejoins after leaving for a rebuild', t => {
 	const after = setOf(4, 2, 3);
 	const state = stateOf({set: after, brick: null, rejoinsAfter: setIdOf(after)});
 	const left = {state, newestKnown: after, mounted: after};
@@ -88,12 +88,12 @@ test('a server that has left only for a new brick joins again', t => {
 	t.is(kind({...left, decision: {...AGREED, verdict: 'unknown'}}), 'none');
 	t.is(kind({...left, state: {...state, rejoinsAfter: undefined}}), 'none', 'retired');
 	t.is(kind({state: stateOf({rejoinsAfter: setIdOf(after)})}), 'none', 'it has joined');
-	t.regex(describeCorrection({kind: 'rebuild-brick', directory: undefined}), /join the config servers again/);
+	t.regex(describeCorrection({kind: 'rebuild-brick', directory: undefined}), /rejoin the config servers/);
 	t.is(retiredState(state, after, '/r', '').rejoinsAfter, state.rejoinsAfter);
-	t.is(retiredState(state, setOf(5, 2, 3), '/r', '').rejoinsAfter, undefined, 'another node gave it up');
+	t.is(retiredState(state, setOf(5, 2, 3), '/r', '').rejoinsAfter, undefined, 'retired by another node');
 });
 
-test('one that can not be started does not keep its node from the others, if they are enough', t => {
+test('mounts through the other servers if the brick cannot start and they have quorum', t => {
 	const lost = {brickRunning: false, brickFailed: true, mounted: undefined} as const;
 	t.is(kind(lost), 'adopt');
 	t.is(kind({...lost, mounted: SET}), 'start-brick', 'it is tried again');
@@ -104,7 +104,7 @@ test('one that can not be started does not keep its node from the others, if the
 	t.is(kind({...lost, self: uuidOf(2), state: stateOf({set: two}), newestKnown: two}), 'adopt');
 });
 
-test('a newer epoch that has this node is adopted; an older one never', t => {
+test('switches over to a newer epoch that includes this node, never to an older one', t => {
 	const newer = setOf(4, 1, 2, 3, 4);
 	t.deepEqual(chooseCorrection(facts({newestKnown: newer})), {
 		kind: 'adopt',
@@ -114,7 +114,7 @@ test('a newer epoch that has this node is adopted; an older one never', t => {
 	t.is(kind({newestKnown: setOf(2, 1, 2)}), 'none');
 });
 
-test('a newer epoch without this node retires it', t => {
+test('retires this node when a newer epoch excludes it', t => {
 	t.deepEqual(chooseCorrection(facts({newestKnown: setOf(4, 2, 3)})), {
 		kind: 'become-retired',
 		set: setOf(4, 2, 3),
@@ -122,11 +122,11 @@ test('a newer epoch without this node retires it', t => {
 	});
 });
 
-test('a node without a brick learns the set from its peers', t => {
+test('learns the set from its peers on a node without a brick', t => {
 	t.is(kind({state: undefined, mounted: undefined}), 'adopt');
 });
 
-test('a mount that is gone, silent for long, or of an older epoch is replaced', t => {
+test('replaces a mount that is gone, long unresponsive, or of an older epoch', t => {
 	t.is(kind({mounted: undefined}), 'adopt');
 	t.is(kind({mountAlive: false}), 'adopt');
 	t.is(kind({silentForMs: REPLACE_SILENT_MS}), 'none');
@@ -134,14 +134,14 @@ test('a mount that is gone, silent for long, or of an older epoch is replaced', 
 	t.is(kind({mounted: setOf(2, 1, 2)}), 'adopt');
 });
 
-test('a mount that lost quorum is not left to its client once quorum is back', t => {
+test('reconnects a mount once a quorum is reachable again', t => {
 	t.is(kind({quorumBack: true}), 'reconnect');
 	t.is(kind({quorumBack: true, brickRunning: false}), 'start-brick', 'it may be needed for quorum');
 	t.is(kind({quorumBack: true, mounted: setOf(2, 1, 2)}), 'adopt');
-	t.regex(describeCorrection({kind: 'reconnect', set: SET}), /epoch 3: enough of them are back/);
+	t.regex(describeCorrection({kind: 'reconnect', set: SET}), /epoch 3: a quorum is reachable again/);
 });
 
-test('what the filesystem records is mounted only if it is newer', t => {
+test('mounts the recorded set only if it is newer', t => {
 	const disagreed = (recorded: typeof SET): Decision => ({
 		...AGREED,
 		gate: 'refusing',
@@ -164,7 +164,7 @@ const CHANGE = {
 } as const;
 const pending = stateOf({pending: {change: CHANGE, promised: 0, accepted: null}});
 
-test('while a change is pending the brick has the new name, and nothing else is done until it is orphaned', t => {
+test('only runs the brick under the new name during a pending change, until that is orphaned', t => {
 	t.is(kind({state: pending, mounted: undefined}), 'none');
 	t.deepEqual(chooseCorrection(facts({state: pending, brickRunning: false})), {
 		kind: 'start-brick',
@@ -174,7 +174,7 @@ test('while a change is pending the brick has the new name, and nothing else is 
 	t.is(kind({state: pending, orphaned: true, newestKnown: CHANGE.to}), 'adopt');
 });
 
-test('what the operator’s word began is brought to its end before an older set is followed', t => {
+test('completes a forced change before following an older set', t => {
 	const change = {...CHANGE, kind: 'retire', to: setOf(100, 2, 3), subject: uuidOf(1), forced: true} as const;
 	const state = stateOf({pending: {change, promised: 0, accepted: null}});
 	t.is(kind({state, orphaned: true, newestKnown: setOf(4, 1)}), 'settle');
@@ -182,19 +182,19 @@ test('what the operator’s word began is brought to its end before an older set
 	t.is(kind({state: pending, orphaned: true, newestKnown: setOf(4, 2)}), 'become-retired');
 });
 
-test('one that is joining is not retired by the set that it is to join', t => {
+test('does not retire a joining node because the old set excludes it', t => {
 	t.is(kind({self: uuidOf(4), state: pending}), 'none');
 	t.is(kind({self: uuidOf(4), state: pending, newestKnown: setOf(4, 1, 2)}), 'become-retired');
 });
 
-test('a founding that was cut off is settled', t => {
+test('recovers an interrupted bootstrap', t => {
 	t.is(
 		kind({state: stateOf({founding: true}), newestKnown: undefined, mounted: undefined}),
 		'settle-founding',
 	);
 });
 
-test('every correction has a sentence', t => {
+test('describes every reconcile action', t => {
 	for (const correction of [
 		chooseCorrection(facts({})),
 		chooseCorrection(facts({brickRunning: false})),

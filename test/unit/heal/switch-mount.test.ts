@@ -15,8 +15,9 @@ import {SimulatedRun} from '../../support/simulated-run.ts';
 const SET = setOf(3, [1, 2, 3]);
 
 /**
- * Quorum is back: a new generation and the mount in use race for it.
- * @param times in ms from now, when each mount gets quorum, new ones so long after they are mounted; and when a newer set is heard of
+ * Races a new generation against the current mount after quorum has returned.
+ * @param times In milliseconds: when the current mount regains quorum (`old`), how long a new mount needs (`fresh`),
+ *   and when a newer set becomes known (`newerSet`).
  */
 const race = async (
 	t: ExecutionContext,
@@ -43,7 +44,7 @@ const race = async (
 		end: async () => Promise.resolve(void ended.push(generation)),
 	});
 	let mounted = 1;
-	// Only what a reconnect calls: a whole set of ports would be a second simulated daemon.
+	// Only the ports that a reconnect uses; a complete set would duplicate the simulated daemon.
 	const node = new Node(uuidOf(1), {
 		gate: new Gate(undefined, clock.now),
 		stateStore: {
@@ -75,36 +76,36 @@ const race = async (
 	return {inUse, afterMs, failed: await done};
 };
 
-test('a new generation is in use at once, long before the old client tries again', async t => {
+test('switches to a new generation long before the old client retries', async t => {
 	const {inUse, afterMs} = await race(t, {old: 2900, fresh: 100});
 	t.is(inUse, 2);
 	t.true(afterMs < 300, `${afterMs}`);
 });
 
-test('the mount in use goes on when it is first: a new client waits for a server that does not answer', async t => {
+test('keeps the current mount if it recovers first, while a new client waits for a dead server', async t => {
 	const {inUse, afterMs} = await race(t, {old: 2000, fresh: 10_000});
 	t.is(inUse, 1);
 	t.true(afterMs >= 2000 && afterMs < 2300, `${afterMs}`);
 });
 
-test('when neither finds a quorum, that is said, and nothing is left mounted of it', async t => {
+test('fails and leaves no extra mount if neither reaches a quorum', async t => {
 	const {inUse, failed} = await race(t, {old: Infinity, fresh: Infinity});
 	t.is(inUse, 1);
-	t.regex(String(failed), /can't be used: ENOTCONN/);
+	t.regex(String(failed), /cannot use the config filesystem .*: ENOTCONN/);
 });
 
-test('a newer set that is heard of ends it at once, and is no failure', async t => {
+test('stops without an error when a newer set becomes known', async t => {
 	const {inUse, failed} = await race(t, {old: Infinity, fresh: Infinity, newerSet: 500});
 	t.is(inUse, 1);
 	t.is(failed, undefined);
 });
 
-test('when another mount has come into use meanwhile nothing is mounted', async t => {
+test('mounts nothing if the current mount already works again', async t => {
 	const {afterMs} = await race(t, {old: 0, fresh: 100, isRight: true});
 	t.is(afterMs, NaN, 'nothing was switched');
 });
 
-/** Node 4, which only uses the filesystem of the others, when these have a new set. */
+/** Changes the server set and returns the daemon of node 4, a client, to which `injectFault` was applied before. */
 const followerOf = async (broken: (daemon: Daemon) => void): Promise<Daemon> => {
 	const run = new SimulatedRun({nodes: 4, seed: 1, servers: [1, 2, 3]});
 	await run.rest();
@@ -115,7 +116,7 @@ const followerOf = async (broken: (daemon: Daemon) => void): Promise<Daemon> => 
 	return daemon;
 };
 
-test('a node without a brick follows though its disk is full, once, and leaves no mount behind', async t => {
+test('switches a client with a full disk over once, without leaking a mount', async t => {
 	const full = (): never => {
 		throw new HekafsError('HEKAFS_NO_SPACE', 'no space to write state.json');
 	};
@@ -132,7 +133,7 @@ test('a node without a brick follows though its disk is full, once, and leaves n
 	t.is(node.problems.size, 0);
 });
 
-test('a mount that the overlay does not take is ended', async t => {
+test('ends a mount that the overlay rejects', async t => {
 	let tried = 0;
 	const {mounts} = await followerOf(daemon => {
 		// oxlint-disable-next-line typescript/require-await -- the port is asynchronous, and what it throws must reject

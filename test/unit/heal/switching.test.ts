@@ -25,7 +25,7 @@ const begun = () => {
 	return {clock, switching};
 };
 
-test('writers wait until the new set is in use, and no longer than was said', t => {
+test('makes writers wait until the switchover or the time limit', t => {
 	const {clock, switching} = begun();
 	switching.looked(agreed);
 	t.is(switching.why, 'a change', 'before the fence the old set still works');
@@ -41,18 +41,18 @@ test('writers wait until the new set is in use, and no longer than was said', t 
 	t.is(switching.why, undefined);
 });
 
-test('the old set works again after it was cut off: the change was undone, whoever was told', t => {
+test('infers a rollback when the old set works again after the fence', t => {
 	const {switching} = begun();
 	switching.looked(cutOff);
 	switching.looked({kind: 'silent'});
 	t.true(switching.underWay);
-	// Told again, as a server is: that the mount was cut off still counts.
+	// A server is notified twice, which must not erase that the mount was fenced.
 	switching.begin('a change', next, 30_000);
 	switching.looked(agreed);
 	t.is(switching.why, undefined);
 });
 
-test('a server that is told that the change is undone waits until its mount is connected again, some seconds at most', t => {
+test('waits a bounded time for the mount to reconnect after a rollback', t => {
 	const {clock, switching} = begun();
 	switching.undone();
 	t.is(switching.why, 'a change');
@@ -66,7 +66,7 @@ test('a server that is told that the change is undone waits until its mount is c
 	t.is(switching.why, undefined);
 });
 
-test('a change that nobody carries out in two rounds of discovery is over when the mount in use is right', t => {
+test('ends a change that is unreported for two rounds once the current mount is verified', t => {
 	const {switching} = begun();
 	switching.heard([]);
 	switching.heard([next]);
@@ -77,7 +77,7 @@ test('a change that nobody carries out in two rounds of discovery is over when t
 	t.is(switching.why, 'a change', 'others may complete it');
 	switching.looked(agreed);
 	t.is(switching.why, undefined);
-	// Nothing to wait for: nothing happens.
+	// Without a change, these calls have no effect.
 	switching.undone();
 	switching.heard([]);
 	switching.looked(cutOff);
