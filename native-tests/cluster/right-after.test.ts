@@ -24,7 +24,8 @@ nativeTest(
 	async t => {
 		await using cluster = await Cluster.up(3, {beforeStart: hideMount});
 		await cluster.bootstrap();
-		for (const host of cluster.lab.hosts.slice(1)) t.regex(await config(host, 'serve'), /is a config server/);
+		for (const host of cluster.lab.hosts.slice(1))
+			t.regex(await config(host, 'serve'), /is now one of \d config servers/);
 		// The exit code reflects the health, which is `healthy` once pending heals have been counted.
 		t.regex(await config(cluster.host(2), 'remount'), /generation \d+ is in use/);
 	},

@@ -19,7 +19,7 @@ nativeTest(NEEDS, 'writers wait for the only brick to restart after it is killed
 		t.is(await host.shell(`cat ${ROOT}/at-once ${ROOT}/later`), `${round}\n${round}\n`);
 	}
 	// The GlusterFS client would also reconnect by itself, but only after 3 s.
-	t.regex(cluster.outputOf(host), /connect to the servers of epoch 1: enough of them are back/);
+	t.regex(cluster.outputOf(host), /reconnect to the servers of epoch 1: a quorum is reachable again/);
 
 	const sockets = async (): Promise<string> => host.shell('ls /run/gluster | grep changelog || true');
 	t.regex(await sockets(), /^changelog-\w+\.sock\n$/);

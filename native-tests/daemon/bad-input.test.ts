@@ -99,7 +99,7 @@ nativeTest(NEEDS, 'refuses a state file from a newer version and leaves it uncha
 	t.regex(running.output(), /state\.json: .*written by another version of HekaFS/);
 	t.regex(
 		running.output(),
-		/Nothing was changed\. Install the version of HekaFS that wrote it, or a newer one/,
+		/Nothing was changed\. Install the version of HekaFS that wrote the file, or a newer one/,
 	);
 	t.is(readFileSync(file, 'utf8'), text);
 	t.is(daemon.mountedType(), undefined);
