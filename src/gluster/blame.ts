@@ -1,7 +1,7 @@
-/** The blame in `trusted.afr.*` by which GlusterFS heals, on one brick: counts it, removes it, and brings it about for a new brick. */
+/** Counts, clears and sets the blame in `trusted.afr.*` on a brick, which tells GlusterFS what to heal. */
 import {readdir} from 'node:fs/promises';
 import {join} from 'node:path';
-import {setImmediate as breath, setTimeout as delay} from 'node:timers/promises';
+import {setImmediate as yieldToEventLoop, setTimeout as delay} from 'node:timers/promises';
 import {type Backing, openBacking} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {ERRNO, errnoName, systemError} from '../posix/errno.ts';
@@ -13,8 +13,8 @@ import {type ClientMount, mountGeneration, parseReplicateState, REPLICATE_META} 
 const MAX_VALUE_BYTES = 256;
 
 /**
- * Whether a file has blame in this attribute; false when it has no such attribute, or was removed.
- * @throws any other system error, which could hide blame
+ * Whether a file has a non-zero counter in this attribute. False if the attribute or the file does not exist.
+ * @throws Any other system error, since ignoring it could hide blame.
  */
 const blames = (path: string, attribute: Buffer): boolean => {
 	const value = Buffer.alloc(MAX_VALUE_BYTES);
@@ -25,11 +25,11 @@ const blames = (path: string, attribute: Buffer): boolean => {
 };
 
 /**
- * Counts the files and directories for which the brick blames one of these servers. Marks of changes under way (dirty-flags.ts) don't
- * count: a server that lacks an acknowledged change is blamed, since AFR writes the blame first.
- * @param directory of the brick
- * @param clientNames client translators: `cfs-<uuid>`
- * @throws the system error when the brick has no index, or one of its files can't be read
+ * Counts the files and directories for which a brick blames any of the given servers. Dirty flags (dirty-flags.ts) do
+ * not count: AFR writes the blame before it acknowledges a change that a server has missed.
+ * @param directory The brick directory.
+ * @param clientNames Client translator names: `cfs-<uuid>`.
+ * @throws The system error if the brick has no index, or a file cannot be read.
  */
 export const countBlame = async (directory: string, clientNames: readonly string[]): Promise<number> => {
 	const attributes = clientNames.map(name => cstring(`trusted.afr.${name}`));
@@ -39,21 +39,21 @@ export const countBlame = async (directory: string, clientNames: readonly string
 	return count;
 };
 
-/** GlusterFS' own files, at the top of a brick. */
+/** GlusterFS' internal directory at the top of a brick. */
 const MACHINERY_BYTES = Buffer.from('.glusterfs');
 const SLASH = Buffer.from('/');
-/** After this many entries, other work of the thread gets its turn. */
+/** Yield to the event loop after this many entries. */
 const PER_BREATH = 500;
 
 /**
- * Removes all blame for a server that joins again with an empty brick. GlusterFS fills a new brick entry by entry, and lists each file that
- * it has made there as pending until it has content. It does not list a file for which the server is blamed already, and whose entry in the
- * list is long gone: such files stayed empty while nothing was pending. (observed on 10.3)
- * The brick must not be running.
- * @param directory of the brick
- * @param clientName client translator of the server: `cfs-<uuid>`
- * @returns how many files and directories had such blame
- * @throws the system error: blame that stays would leave files empty on the new brick
+ * Clears all blame for a server that rejoins with an empty brick. The brick must be stopped.
+ * GlusterFS fills a new brick entry by entry, and indexes each file it creates as pending until the content is healed.
+ * It skips that step for a file that already blames the server, even if the index entry is long gone. Such files
+ * stayed empty with no heal pending (observed on 10.3).
+ * @param directory The brick directory.
+ * @param clientName The server's client translator name: `cfs-<uuid>`.
+ * @returns The number of files and directories that had such blame.
+ * @throws The system error. Leftover blame would leave files empty on the new brick.
  */
 export const forgetBlame = async (directory: string, clientName: string): Promise<number> => {
 	const attribute = cstring(`trusted.afr.${clientName}`);
@@ -69,13 +69,13 @@ export const forgetBlame = async (directory: string, clientName: string): Promis
 	forget(top);
 	const waiting = [top];
 	for (let parent = waiting.pop(); parent !== undefined; parent = waiting.pop()) {
-		// Names are bytes, whatever their encoding.
+		// Names need not be UTF-8.
 		for (const entry of await readdir(parent, {withFileTypes: true, encoding: 'buffer'})) {
 			if (parent === top && entry.name.equals(MACHINERY_BYTES)) continue;
 			const path = Buffer.concat([parent, SLASH, entry.name]);
 			forget(path);
 			if (entry.isDirectory()) waiting.push(path);
-			if (++seen % PER_BREATH === 0) await breath();
+			if (++seen % PER_BREATH === 0) await yieldToEventLoop();
 		}
 	}
 	return forgotten;
@@ -86,17 +86,17 @@ export interface MarkOptions {
 	readonly volfile: string;
 	/** Client translator of the new brick: `cfs-<uuid>`. */
 	readonly newClientName: string;
-	/** Servers in the new set. */
+	/** Number of servers in the new set. */
 	readonly childCount: number;
-	/** Our own directory for mount points, pid files and volfiles; below the run directory, so that `cleanStale` finds them. */
+	/** For mount points, pid files and volfiles. Must be below the run directory, so that `cleanStale` finds them. */
 	readonly tmpDirectory: string;
 	readonly logFile: string;
-	/** For each of the steps. */
+	/** Deadline for each step. */
 	readonly timeoutMs?: number;
 	readonly signal?: AbortSignal;
 }
 
-/** GF_CLIENT_PID_ADD_REPLICA_MOUNT: others get EPERM for `trusted.add-brick`. */
+/** GF_CLIENT_PID_ADD_REPLICA_MOUNT. Any other client gets EPERM for `trusted.add-brick`. */
 const ADD_BRICK_CLIENT_PID = -12;
 const ADD_BRICK_XATTR = 'trusted.add-brick';
 const MARK_TIMEOUT_MS = 20_000;
@@ -106,13 +106,13 @@ const MARK_NAME = 'mark';
 const MAX_XATTR_BYTES = 256;
 const MAX_META_BYTES = 65_536;
 
-const markFailed = (o: MarkOptions, why: string, cause?: unknown): HekafsError =>
-	new HekafsError('HEKAFS_BRICK_FAILED', `Can't mark the new brick ${o.newClientName}: ${why}`, {
+const markFailed = (why: string, cause?: unknown): HekafsError =>
+	new HekafsError('HEKAFS_BRICK_FAILED', `cannot mark the new brick for healing: ${why}`, {
 		cause,
 		remedy: 'All servers of the new set must be up and reachable. Nothing was changed; try again.',
 	});
 
-/** Mounts, runs `work` through a backing with deadlines, and unmounts again, even if calls hang. */
+/** Mounts the new set, runs `work` on a backing, and unmounts even if a call hangs. */
 const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<T>): Promise<T> => {
 	const mount: ClientMount = await mountGeneration({
 		volfile: o.volfile,
@@ -133,8 +133,8 @@ const withMount = async <T>(o: MarkOptions, work: (backing: Backing) => Promise<
 };
 
 /**
- * Repeats `look` until it returns a value. An error that means that the servers can't be reached yet does not end it.
- * @throws the last such error, or `markFailed`, when the time is over
+ * Polls until `check` returns a value. HEKAFS_MOUNT_LOST is retried, since the servers may not be connected yet.
+ * @throws HekafsError HEKAFS_BRICK_FAILED with `failure` as its text when the deadline passes.
  */
 const untilGiven = async <T>(
 	o: MarkOptions,
@@ -152,19 +152,19 @@ const untilGiven = async <T>(
 			if (errorCodeOf(error) !== 'HEKAFS_MOUNT_LOST') throw error;
 			last = error;
 		}
-		if (performance.now() >= deadline) throw markFailed(o, what, last);
+		if (performance.now() >= deadline) throw markFailed(what, last);
 		await delay(POLL_MS);
 	}
 };
 
 /**
- * Whether an attribute of the root is the mark: all three of its counters (data, metadata, entries) are set. Blame that is left from an
- * earlier time of the same server has no data counter, since a directory has no data.
+ * Whether a changelog of the root is the add-brick mark, which sets all three counters (data, metadata, entries).
+ * Blame left from the server's earlier membership has no data counter, because a directory has no data.
  */
 export const isMarkValue = (value: Buffer | null): boolean =>
 	value?.length === 12 && [0, 4, 8].every(at => value.readUInt32BE(at) !== 0);
 
-/** Whether the brick in this directory, on this machine, blames the new one as a whole. */
+/** Whether the local brick in `directory` carries the add-brick mark for the new brick. */
 export const isMarked = (directory: string, newClientName: string): boolean => {
 	const value = Buffer.alloc(MAX_XATTR_BYTES);
 	const size = lgetxattr(cstring(directory), cstring(`trusted.afr.${newClientName}`), value);
@@ -172,11 +172,12 @@ export const isMarked = (directory: string, newClientName: string): boolean => {
 };
 
 /**
- * Marks a new, empty brick as one that the others must fill, before any ordinary mount of the new set exists: GlusterFS heals only what is
- * blamed, so the brick would stay empty and show an empty root. This is what glusterd's add-brick does: a client with pid -12 sets
- * `trusted.add-brick` (afr-inode-write.c).
- * Every server of the old set must bear the mark; each is asked afterwards (`isMarked`). Safe to run again.
- * @throws HEKAFS_BRICK_FAILED · HEKAFS_TIMEOUT · HEKAFS_MOUNT_LOST · what `mountGeneration` throws; no mount is left behind
+ * Marks a new, empty brick as a heal target. This must precede any ordinary mount of the new set: GlusterFS heals only
+ * what is blamed, so the brick would stay empty and show an empty root. As in glusterd's add-brick, a client with pid
+ * -12 sets `trusted.add-brick` (afr-inode-write.c).
+ * Idempotent. The caller must then confirm the mark on every server of the old set with `isMarked`.
+ * @throws HekafsError HEKAFS_BRICK_FAILED, HEKAFS_TIMEOUT, HEKAFS_MOUNT_LOST, or any error of `mountGeneration`. No
+ *   mount is left behind.
  */
 export const markNewBrick = async (o: MarkOptions): Promise<void> =>
 	withMount(o, async backing => {
@@ -187,7 +188,7 @@ export const markNewBrick = async (o: MarkOptions): Promise<void> =>
 			const state = text === null ? undefined : parseReplicateState(text.toString());
 			if (state === undefined) return undefined;
 			if (state.childCount !== o.childCount || !state.pendingKeys.includes(`trusted.afr.${o.newClientName}`))
-				throw markFailed(o, 'the mounted set is not the new one');
+				throw markFailed('the mounted set is not the new one');
 			return state.up.every(Boolean) ? true : undefined;
 		});
 		await backing.call('setxattr', ['', ADD_BRICK_XATTR, Buffer.from(o.newClientName)], {

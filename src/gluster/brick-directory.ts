@@ -1,4 +1,7 @@
-/** The brick's directory: made new for each join, durable, checked before each start, and moved aside instead of being used again. */
+/**
+ * Manages the brick directory: creates a new one for each join, makes it durable, checks it, and moves it aside after
+ * use.
+ */
 import {constants} from 'node:fs';
 import {chmod, mkdir, open, readdir, rename, rm, stat} from 'node:fs/promises';
 import {basename, dirname, join} from 'node:path';
@@ -31,31 +34,32 @@ const setVolumeId = (directory: string, filesystemId: string, shown: string): vo
 	if (result >= 0) return;
 	const cause = new Error(`setxattr trusted.glusterfs.volume-id: ${errnoName(result)}`);
 	if (result === -ERRNO.ENOSPC || result === -ERRNO.EDQUOT) throw noSpace(shown, cause);
-	throw new HekafsError('HEKAFS_BRICK_FAILED', `The filesystem of ${shown} does not take trusted xattrs`, {
+	throw new HekafsError('HEKAFS_BRICK_FAILED', `the filesystem of ${shown} does not support trusted xattrs`, {
 		cause,
 		remedy:
 			result === -ERRNO.EPERM
-				? 'Run as root of the machine itself: in a user namespace the kernel refuses trusted xattrs.'
+				? 'Run as real root: the kernel refuses trusted xattrs in a user namespace.'
 				: 'Put the state directory on ext4 or XFS.',
 	});
 };
 
 /**
- * Makes a new brick directory, complete or not at all: it is built beside its place and renamed. `.glusterfs` is made because the index
- * translator fails without it (docs/GLUSTER.md).
- * @param filesystemId UUID; becomes the `volume-id`, which glusterfsd compares at each start
- * @throws HEKAFS_REFUSED when there is a directory with something in it · HEKAFS_BRICK_FAILED without xattrs · HEKAFS_NO_SPACE
+ * Creates a brick directory atomically, by building it under a temporary name. It includes `.glusterfs`, without which
+ * the index translator fails (docs/GLUSTER.md).
+ * @param filesystemId UUID to store as `volume-id`, which glusterfsd checks at each start.
+ * @throws HekafsError HEKAFS_REFUSED if the directory exists and is not empty; HEKAFS_BRICK_FAILED without xattr
+ *   support; HEKAFS_NO_SPACE.
  */
 export const prepareBrick = async (directory: string, filesystemId: string): Promise<void> => {
 	const temporary = `${directory}.new`;
 	try {
 		await mkdir(dirname(directory), {recursive: true, mode: 0o700});
 		await rm(temporary, {recursive: true, force: true});
-		// One by one: with `recursive` node reports a full disk as ENOENT.
+		// Not `recursive`, with which Node reports a full disk as ENOENT.
 		for (const part of ['', '.glusterfs', '.glusterfs/indices']) await mkdir(join(temporary, part));
 		await chmod(join(temporary, '.glusterfs', 'indices'), 0o700);
 		await chmod(join(temporary, '.glusterfs'), 0o600);
-		// It becomes the root of the filesystem, which every user may list. The directory above it is closed.
+		// This becomes the root of the filesystem, which every user may list. Its parent directory is private.
 		await chmod(temporary, 0o755);
 		setVolumeId(temporary, filesystemId, directory);
 		await makeSynchronous(temporary);
@@ -68,7 +72,8 @@ export const prepareBrick = async (directory: string, filesystemId: string): Pro
 		if (code === 'ENOTEMPTY' || code === 'EEXIST' || code === 'ENOTDIR')
 			throw new HekafsError('HEKAFS_REFUSED', `${directory} exists and is not empty`, {
 				cause: error,
-				remedy: 'A joining brick is always a new directory. Move that one aside if it is not needed.',
+				remedy:
+					'A joining server needs a new brick directory. Move the existing one aside if it is no longer needed.',
 			});
 		throw mapNoSpace(directory, error);
 	}
@@ -81,7 +86,10 @@ type BrickCheck =
 	| {readonly kind: 'not-a-brick'}
 	| {readonly kind: 'foreign'; readonly volumeId: string};
 
-/** Whether a directory is a brick of this filesystem. @throws HEKAFS_STATE_UNREADABLE */
+/**
+ * Checks whether a directory is a brick of this filesystem.
+ * @throws HekafsError HEKAFS_STATE_UNREADABLE if its `volume-id` cannot be read.
+ */
 export const checkBrick = (directory: string, filesystemId: string): BrickCheck => {
 	const value = Buffer.alloc(VOLUME_ID_BYTES);
 	const size = lgetxattr(cstring(directory), VOLUME_ID, value);
@@ -89,9 +97,9 @@ export const checkBrick = (directory: string, filesystemId: string): BrickCheck 
 	if (size === -ERRNO.ENODATA || size === -ERRNO.EOPNOTSUPP || size === -ERRNO.ENOTDIR)
 		return {kind: 'not-a-brick'};
 	if (size < 0)
-		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `Can't look at the brick directory ${directory}`, {
+		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot check the brick directory ${directory}`, {
 			cause: new Error(`getxattr trusted.glusterfs.volume-id: ${errnoName(size)}`),
-			remedy: 'Run as root, and check the disk below that path.',
+			remedy: 'Run as root, and check the disk that holds this path.',
 		});
 	const volumeId = uuidFromBytes(value.subarray(0, size));
 	return volumeId === filesystemId ? {kind: 'ok'} : {kind: 'foreign', volumeId};
@@ -101,8 +109,9 @@ export const checkBrick = (directory: string, filesystemId: string): BrickCheck 
 const stamp = (now: Date): string => now.toISOString().replaceAll(/[-:]|\.\d+/g, '');
 
 /**
- * The directory for old bricks: on the same filesystem as the brick, which is renamed, never copied.
- * @param deviceOf number of the filesystem that holds a path, which exists
+ * Chooses the directory for retired bricks. It must be on the brick's filesystem, because a brick is renamed, never
+ * copied.
+ * @param getDevice Returns the st_dev of an existing path.
  */
 const asideOf = async (
 	bricks: string,
@@ -114,10 +123,10 @@ const asideOf = async (
 		: join(bricks, 'retired');
 
 /**
- * Moves a brick directory that must not be used any more to `<retired>/<date>-<name>` (P7: nothing is deleted). The brick's process must
- * have been stopped.
- * @param usually where, if it is on the same filesystem as the brick; else `retired` beside the brick
- * @returns the new path, undefined when there was no such directory
+ * Moves a stopped brick to `<retired>/<date>-<name>` instead of deleting it (P7).
+ * @param preferredDirectory Used if it is on the brick's filesystem; otherwise `retired` next to the brick is used.
+ * @returns The new path, or undefined if the brick directory does not exist.
+ * @throws HekafsError HEKAFS_BRICK_FAILED if the rename fails.
  */
 export const setBrickAside = async (
 	directory: string,
@@ -138,7 +147,7 @@ export const setBrickAside = async (
 	} catch (error) {
 		const code = (error as NodeJS.ErrnoException).code;
 		if (code === 'ENOENT') return undefined;
-		throw new HekafsError('HEKAFS_BRICK_FAILED', `Can't move the brick ${directory} to ${target}`, {
+		throw new HekafsError('HEKAFS_BRICK_FAILED', `cannot move the brick ${directory} to ${target}`, {
 			cause: error,
 			remedy:
 				code === 'EXDEV' || code === 'EBUSY'
@@ -151,16 +160,16 @@ export const setBrickAside = async (
 	return target;
 };
 
-/** Not all filesystems know inode flags. */
+/** Errors from filesystems that do not support inode flags. */
 const UNKNOWN = new Set([-ERRNO.ENOTTY, -ERRNO.EOPNOTSUPP, -ERRNO.EINVAL]);
 
-/** @returns whether the file has the flag now, or can't have it */
-const setSynchronous = async (file: string | Buffer, {onlyLook = false} = {}): Promise<boolean> => {
+/** Sets FS_SYNC_FL on a file. Returns whether the file now has the flag or cannot have it. */
+const setSynchronous = async (file: string | Buffer, {checkOnly = false} = {}): Promise<boolean> => {
 	const handle = await open(file, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
 	try {
 		const flags = getInodeFlags(handle.fd);
 		if (flags < 0 || (flags & FS_SYNCHRONOUS) !== 0) return true;
-		if (onlyLook) return false;
+		if (checkOnly) return false;
 		const result = setInodeFlags(handle.fd, flags | FS_SYNCHRONOUS);
 		if (result < 0 && !UNKNOWN.has(result)) throw systemError(errnoName(result), `chattr +S ${String(file)}`);
 		return true;
@@ -170,29 +179,29 @@ const setSynchronous = async (file: string | Buffer, {onlyLook = false} = {}): P
 };
 
 /**
- * Makes a brick durable: what it acknowledges is on its disk (docs/adr/0069). GlusterFS leaves names and appended content to the kernel,
- * which writes them within seconds. If they are lost with the power, no other server knows.
- * The kernel then writes a file's content before write(2) returns, as after `chattr +S`. Files made in the brick later inherit the flag
- * from their directory; ext4 then writes names, too.
- * @param brick its directory; no process may be using it
+ * Makes a brick durable, so that acknowledged changes are on disk (ADR-0069). GlusterFS leaves names and appended data
+ * to kernel writeback, which takes seconds. If a power failure loses them, no other server notices.
+ * With this flag, as after `chattr +S`, the kernel flushes file data before write(2) returns. New files inherit the
+ * flag from their directory, and ext4 then also flushes directory changes.
+ * @param brick The brick directory. No process may be using it.
  */
 export const makeSynchronous = async (brick: string): Promise<void> => {
-	if (await setSynchronous(brick, {onlyLook: true})) return;
+	if (await setSynchronous(brick, {checkOnly: true})) return;
 	for await (const {path: directory, entries} of directoriesOf(brick))
 		for (const entry of entries)
 			if (entry.isFile() || entry.isDirectory()) await setSynchronous(entryPath(directory, entry.name));
-	// The top comes last: if it has the flag, everything has.
+	// Set the root last, so that its flag implies that all files have it.
 	await setSynchronous(brick);
 };
 
-/** Where features/changelog writes its records, from the top of the brick. */
+/** The output directory of features/changelog, relative to the brick. */
 export const RECORDS = join(MACHINERY, 'changelogs');
-/** The translator moves old records into directories named by the year. */
+/** The translator moves old changelogs into one directory per year. */
 const YEAR = /^\d{4}$/;
 
 /**
- * Removes old records of features/changelog. They are never read: writing them is what makes changes durable.
- * @param brick its directory
+ * Removes old output of features/changelog. It is never read: writing it is what makes changes durable.
+ * @param brick The brick directory.
  */
 export const removeOldRecords = async (brick: string): Promise<void> => {
 	const top = join(brick, RECORDS);
@@ -200,21 +209,21 @@ export const removeOldRecords = async (brick: string): Promise<void> => {
 		if (isCode(error, 'ENOENT')) return [];
 		throw error;
 	});
-	// The directories stay: GlusterFS records nothing for an hour when it can't make them.
+	// Keep the directories: if GlusterFS fails to create them, it records nothing for an hour.
 	for (const name of names.filter(each => YEAR.test(each)))
 		for (const entry of await readdir(join(top, name), {recursive: true, withFileTypes: true}))
 			if (entry.isFile()) await rm(join(entry.parentPath, entry.name), {force: true});
 };
 
-/** An attribute of GlusterFS' own directory, which neither clients nor heals see. */
+/** Stored on `.glusterfs`, which is invisible to clients and to self-heal. */
 const CLOCK = cstring('trusted.hekafs.clock');
 const CLOCK_MAX_BYTES = 64;
 
 const clockPlaceOf = (brick: string): string => join(brick, MACHINERY);
 
 /**
- * Reads a brick's clock (src/membership/brick-clock.ts).
- * @returns its text; null when it has none; undefined when there is no brick, or it can't be read
+ * Reads a brick's rollback stamp (src/membership/brick-clock.ts).
+ * @returns The stamp; null if the brick has none; undefined if the brick is missing or unreadable.
  */
 export const readBrickClock = (brick: string): string | null | undefined => {
 	const value = Buffer.alloc(CLOCK_MAX_BYTES);
@@ -224,9 +233,9 @@ export const readBrickClock = (brick: string): string | null | undefined => {
 };
 
 /**
- * Writes the clock, and has it on the disk when this returns: after a power failure, the brick must not be behind what other servers
- * remember.
- * @throws the system error
+ * Writes the rollback stamp durably. After a power failure, it must not be older than the stamp that other servers
+ * have recorded.
+ * @throws The system error.
  */
 export const writeBrickClock = async (brick: string, text: string): Promise<void> => {
 	const place = clockPlaceOf(brick);
@@ -236,8 +245,8 @@ export const writeBrickClock = async (brick: string, text: string): Promise<void
 };
 
 /**
- * A text that is different after each change of the filesystem: the ends of all journals in the brick.
- * @param journals the directory of the journals, from the root of the filesystem
+ * Returns a string that changes with every change to the filesystem: the end positions of all journals on the brick.
+ * @param journals The journal directory, relative to the root of the filesystem.
  */
 export const changeSeenIn = async (brick: string, journals: string): Promise<string> => {
 	const top = join(brick, journals);

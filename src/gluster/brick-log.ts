@@ -1,16 +1,17 @@
-/** Follows the log of this node's brick, for a fault that the brick reports nowhere else. */
+/** Watches the local brick's log for a fault that the brick reports nowhere else. */
 import {open, stat} from 'node:fs/promises';
 import {fileOf} from './brick-tree.ts';
 import {errorMessages} from './daemon.ts';
 
-/** Of `resolve_entry_simple` in GlusterFS 10.3 and 11.1. */
+/** Logged by `resolve_entry_simple` in GlusterFS 10.3 and 11.1. */
 const NOT_A_DIRECTORY = /^([0-9a-f-]{36}): parent type not directory /;
-/** A brick repeats that message at each attempt to heal, so the end of a flood of lines is enough. */
+/** The brick repeats the message at each heal attempt, so reading the tail is enough. */
 const READ_MAX_BYTES = 256 * 1024;
 
+/** Reads the lines appended to a brick's log since the previous read. */
 export class BrickLog {
 	readonly #file: string;
-	/** Undefined before the first look. */
+	/** Undefined before the first read. */
 	#readUpTo: number | undefined;
 
 	constructor(file: string) {
@@ -18,21 +19,21 @@ export class BrickLog {
 	}
 
 	/**
-	 * Looks at the lines since the last call for a directory that the running brick takes for a symbolic link. The brick refuses every name
-	 * in that directory until it is restarted (observed; docs/adr/0056).
-	 * @param brick its directory
-	 * @returns the directory's gfid; undefined when there is none, or the log can't be read
+	 * Searches new log lines for a directory that the running brick mistakes for a symbolic link. The brick rejects
+	 * every name in that directory until it is restarted (observed; ADR-0056).
+	 * @param brick The brick directory.
+	 * @returns The directory's gfid; undefined if there is none or the log is unreadable.
 	 */
 	async mistakenDirectory(brick: string): Promise<string | undefined> {
 		for (const message of errorMessages(await this.#newText().catch(() => ''))) {
 			const gfid = NOT_A_DIRECTORY.exec(message)?.[1];
-			// The log quotes names that users have chosen. And if the disk agrees with the brick, a restart changes nothing.
+			// Verify on disk: the log quotes user-chosen names, and a restart only helps if the brick is wrong.
 			if (gfid !== undefined && (await fileOf(brick, gfid).catch(() => undefined))?.isDirectory) return gfid;
 		}
 		return undefined;
 	}
 
-	/** Passes over the lines so far: they are of a brick that has ended. */
+	/** Skips the lines logged so far. Call this after stopping the brick. */
 	skip(): void {
 		this.#readUpTo = undefined;
 	}
@@ -42,7 +43,7 @@ export class BrickLog {
 		const before = this.#readUpTo ?? size;
 		this.#readUpTo = size;
 		if (size === before) return '';
-		// A shorter log was rotated.
+		// A log that has shrunk was rotated.
 		const position = Math.max(size < before ? 0 : before, size - READ_MAX_BYTES);
 		await using log = await open(this.#file);
 		const {buffer, bytesRead} = await log.read({buffer: Buffer.alloc(size - position), position});

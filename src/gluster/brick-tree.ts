@@ -1,11 +1,11 @@
-/** The files of a brick on its disk: the tree without GlusterFS' own files, and GlusterFS' lists of files that need a look. */
+/** Reads a brick directly from disk: its directory tree, and GlusterFS' indices of files that may need healing. */
 import {type Dirent} from 'node:fs';
 import {lstat, readdir} from 'node:fs/promises';
 import {join} from 'node:path';
-import {setImmediate as breath} from 'node:timers/promises';
+import {setImmediate as yieldToEventLoop} from 'node:timers/promises';
 import {isCode} from '../posix/errno.ts';
 
-/** GlusterFS' own directory at the top of a brick. */
+/** GlusterFS' internal directory at the top of a brick. */
 export const MACHINERY = '.glusterfs';
 
 interface BrickDirectory {
@@ -13,13 +13,14 @@ interface BrickDirectory {
 	readonly entries: ReadonlyArray<Dirent<Buffer>>;
 }
 
-/** The path of an entry. Names are bytes. */
+/** Joins a directory path and an entry name. */
 export const entryPath = (directory: Buffer, name: Buffer): Buffer =>
 	Buffer.concat([directory, Buffer.from('/'), name]);
 
 /**
- * All directories, parents first; one that is removed meanwhile counts as empty.
- * @param brick its directory
+ * Yields all directories of a brick except `.glusterfs`, parents first. A directory removed during the walk appears
+ * empty.
+ * @param brick The brick directory.
  */
 export const directoriesOf = async function* (brick: string): AsyncGenerator<BrickDirectory> {
 	const top = Buffer.from(brick);
@@ -32,29 +33,29 @@ export const directoriesOf = async function* (brick: string): AsyncGenerator<Bri
 	}
 };
 
-/** Where GlusterFS keeps its lists, from the top of a brick. */
+/** The directory of GlusterFS' indices, relative to the brick. */
 export const INDICES = join(MACHINERY, 'indices');
 
-/** The name of an entry in the index is a gfid. The file `xattrop-…`, to which the entries are hard links, is no entry. */
+/** Index entries are named by gfid. They are hard links to a base file, `xattrop-<uuid>`, which is not an entry. */
 const GFID = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
-/** After this many entries, other work of the thread gets its turn. */
+/** Yield to the event loop after this many entries. */
 const PER_BREATH = 500;
 
 export interface IndexedFile {
 	readonly gfid: string;
-	/** A path whose attributes are those of the file; for a directory, a path to the directory itself. */
+	/** A path on which lstat(2) and lgetxattr(2) reach the file or directory itself. */
 	readonly path: string;
 	readonly isDirectory: boolean;
 }
 
-/** Another name of each file of the brick, by its gfid. */
+/** Returns the path of a file's gfid handle below `.glusterfs`. */
 export const handleOf = (directory: string, gfid: string): string =>
 	join(directory, MACHINERY, gfid.slice(0, 2), gfid.slice(2, 4), gfid);
 
 /**
- * The handle of a directory is a symbolic link to it, and the only one of its inode. The handle of a user's symbolic link is another name
- * of that link, and leads wherever the user chose.
- * @returns undefined when the file no longer exists
+ * Resolves a gfid on a brick. A directory's handle is a symbolic link with a link count of 1. The handle of a user's
+ * symbolic link is a hard link to it, and must not be followed.
+ * @returns undefined if the file no longer exists.
  */
 export const fileOf = async (directory: string, gfid: string): Promise<IndexedFile | undefined> => {
 	const handle = handleOf(directory, gfid);
@@ -68,26 +69,29 @@ export const fileOf = async (directory: string, gfid: string): Promise<IndexedFi
 	}
 };
 
-/** `xattrop`: files for which this brick may blame others; `dirty`: files with a change that was begun and not ended. */
+/** `xattrop` lists files for which this brick may blame others; `dirty` lists files with an unfinished transaction. */
 export type IndexName = 'xattrop' | 'dirty';
 
 /**
- * The files in one of the lists.
- * @param directory of the brick
- * @throws the system error when the brick has no index
+ * Yields the existing files in an index.
+ * @param directory The brick directory.
+ * @throws The system error if the brick has no index.
  */
 export const indexedFiles = async function* (
 	directory: string,
 	name: IndexName,
 ): AsyncGenerator<IndexedFile> {
 	for (const [i, gfid] of (await readdir(join(directory, INDICES, name))).entries()) {
-		if (i % PER_BREATH === PER_BREATH - 1) await breath();
+		if (i % PER_BREATH === PER_BREATH - 1) await yieldToEventLoop();
 		const file = GFID.test(gfid) ? await fileOf(directory, gfid) : undefined;
 		if (file !== undefined) yield file;
 	}
 };
 
-/** Whether both lists are empty. @throws as `indexedFiles` */
+/**
+ * Whether both indices are empty.
+ * @throws The system error if the brick has no index.
+ */
 export const isIndexEmpty = async (directory: string): Promise<boolean> => {
 	for (const name of ['xattrop', 'dirty'] satisfies IndexName[])
 		if ((await readdir(join(directory, INDICES, name))).some(entry => GFID.test(entry))) return false;

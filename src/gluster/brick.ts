@@ -1,9 +1,18 @@
-/** The brick's process: starts and stops glusterfsd, and translates its errors. */
+/** Starts and stops the brick process (glusterfsd), and explains why it failed to start. */
 import {constants, existsSync} from 'node:fs';
 import {access, mkdir} from 'node:fs/promises';
 import {HekafsError} from '../errors.ts';
 import {describeListener} from '../posix/tcp-sockets.ts';
-import {isFull, noSpace, pidFileOf, runningWith, startDaemon, stopDaemon} from './daemon.ts';
+import {
+	isFull,
+	noSpace,
+	logRemedy,
+	pidFileOf,
+	runningWith,
+	startDaemon,
+	stopDaemon,
+	summarizeFailure,
+} from './daemon.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
 export interface BrickOptions {
@@ -15,28 +24,31 @@ export interface BrickOptions {
 	readonly runDirectory: string;
 	readonly logFile: string;
 	readonly timeoutMs?: number;
-	/** Called while no process uses the brick, before one is started. Not called when there is no such directory. */
+	/** Called before the brick starts, while no process uses it. Not called if the directory does not exist. */
 	readonly whileStopped?: () => Promise<void>;
 }
 
 const NAME = 'brick';
-const LOST = 'Is its disk mounted? If the brick is lost, `hfs_config serve --rebuild` makes a new one.';
+const LOST =
+	'Check that its disk is mounted. If the brick is lost, `hfs_config serve --rebuild` creates a new one.';
 
 /**
- * Translates the errors of a failed start. Texts of GlusterFS 10.3: posix-common.c, name.c and socket.c.
- * @param messages errors in the log, first cause first
+ * Turns the log messages of a failed start into an error for the admin. The error names the log file but does not
+ * quote it.
+ * The patterns come from GlusterFS 10.3: posix-common.c, name.c and socket.c.
+ * @param messages Error messages from the log, oldest first.
  */
 export const brickFailure = (
 	{directory, port, logFile}: Pick<BrickOptions, 'directory' | 'port' | 'logFile'>,
 	exitCode: number,
 	messages: readonly string[],
 ): HekafsError => {
-	const cause = new Error(messages.slice(0, 3).join('; ') || `glusterfsd ended with exit code ${exitCode}`);
+	const cause = new Error(`details are in ${logFile}`);
 	const says = (pattern: RegExp): boolean => messages.some(message => pattern.test(message));
 	if (says(/Address already in use|Port is already in use/i))
 		return new HekafsError(
 			'HEKAFS_PORT_IN_USE',
-			`Port ${port} is in use by ${describeListener(port)}, so the brick can't listen`,
+			`port ${port} is in use by ${describeListener(port)}, so the brick cannot listen`,
 			{
 				cause,
 				remedy: `Stop that process, or choose another --brick-port, restart hekafsd, and only then run: hfs_config serve --rebuild`,
@@ -49,7 +61,7 @@ export const brickFailure = (
 			remedy: 'Move that directory aside if it is not needed; this server then joins with a new one.',
 		});
 	if (says(/volume-id is absent/i))
-		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} is not a brick (no volume-id on it)`, {
+		return new HekafsError('HEKAFS_BRICK_LOST', `${directory} is not a brick (it has no volume-id)`, {
 			cause,
 			remedy: LOST,
 		});
@@ -59,19 +71,23 @@ export const brickFailure = (
 			remedy: LOST,
 		});
 	if (says(/Extended attribute not supported|Operation not supported/i))
-		return new HekafsError('HEKAFS_BRICK_FAILED', `The filesystem of ${directory} has no trusted xattrs`, {
-			cause,
-			remedy: 'Put the state directory on ext4 or XFS.',
-		});
+		return new HekafsError(
+			'HEKAFS_BRICK_FAILED',
+			`the filesystem of ${directory} does not support trusted xattrs`,
+			{
+				cause,
+				remedy: 'Put the state directory on ext4 or XFS.',
+			},
+		);
 	if (says(/Cannot assign requested address|Name or service not known|getaddrinfo failed/i))
 		return new HekafsError(
 			'HEKAFS_BRICK_FAILED',
-			`The brick can't listen: its address is not one of this machine`,
+			'the brick cannot listen: its address does not belong to this machine',
 			{cause, remedy: `Compare this node's address in the server set with: ip address`},
 		);
-	return new HekafsError('HEKAFS_BRICK_FAILED', `The brick at ${directory} did not start`, {
-		cause,
-		remedy: `Read the lines with " E " at the end of ${logFile}.`,
+	return new HekafsError('HEKAFS_BRICK_FAILED', `the brick at ${directory} did not start`, {
+		cause: new Error(summarizeFailure(exitCode, messages)),
+		remedy: logRemedy(logFile),
 	});
 };
 
@@ -80,31 +96,32 @@ const requireWritable = async (directory: string): Promise<void> => {
 		await access(directory, constants.W_OK);
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code !== 'EROFS') return;
-		throw new HekafsError('HEKAFS_BRICK_FAILED', `The filesystem of ${directory} is read-only`, {
+		throw new HekafsError('HEKAFS_BRICK_FAILED', `the filesystem of ${directory} is read-only`, {
 			cause: error,
 			remedy:
-				'The kernel does that after errors of the disk (see dmesg). Repair it, and mount it for writing.',
+				'The kernel remounts a filesystem read-only after disk errors (see dmesg). Repair it and remount it read-write.',
 		});
 	}
 };
 
 /**
- * Makes sure that the brick runs with exactly this volfile. Restarts a brick with another one, which cuts off all clients of another
- * exported name (the fence).
- * @throws HEKAFS_PORT_IN_USE · HEKAFS_NO_SPACE · HEKAFS_BRICK_FAILED · HEKAFS_BRICK_LOST · HEKAFS_PROGRAM_MISSING · HEKAFS_TIMEOUT
+ * Ensures that the brick runs with exactly this volfile. A brick with a different volfile is restarted, which fences
+ * the clients of the previous export name.
+ * @throws HekafsError HEKAFS_PORT_IN_USE, HEKAFS_NO_SPACE, HEKAFS_BRICK_FAILED, HEKAFS_BRICK_LOST,
+ *   HEKAFS_PROGRAM_MISSING or HEKAFS_TIMEOUT.
  */
 export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	const files = {runDirectory: o.runDirectory, name: NAME};
 	const running = await runningWith(files, o.volfile);
 	if (running !== undefined) return running;
-	// The brick is stopped before its volfile is replaced, so the file always shows what a running brick was started with.
+	// Stop the brick before replacing its volfile, so that the file always describes the running brick.
 	await stopDaemon(files);
-	// Without its disk there is nothing to do. glusterfsd fails, too, and its error says what is wrong.
+	// If the directory is missing, let glusterfsd fail and report it.
 	if (existsSync(o.directory)) {
 		await requireWritable(o.directory);
 		await o.whileStopped?.();
 	}
-	// features/changelog puts a socket there. Debian's package has systemd make the directory, otherwise glusterd does.
+	// features/changelog puts a socket here. Normally systemd (on Debian) or glusterd creates the directory.
 	await mkdir('/run/gluster', {recursive: true, mode: 0o755});
 	const start = await startDaemon({
 		...files,
@@ -120,13 +137,18 @@ export const startBrick = async (o: BrickOptions): Promise<VerifiedProcess> => {
 	throw brickFailure(o, start.exitCode, start.messages);
 };
 
-/** The running brick, undefined when none runs. */
+/** Returns the running brick process, if any. */
 export const findBrick = async (runDirectory: string): Promise<VerifiedProcess | undefined> =>
 	findProcess(pidFileOf({runDirectory, name: NAME}));
 
+/** Whether the brick process is running. */
 export const isBrickRunning = async (runDirectory: string): Promise<boolean> =>
 	(await findBrick(runDirectory)) !== undefined;
 
-/** @returns whether one ran. @throws HEKAFS_TIMEOUT when it does not end */
+/**
+ * Stops the brick.
+ * @returns Whether it was running.
+ * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
+ */
 export const stopBrick = async (runDirectory: string, options?: StopOptions): Promise<boolean> =>
 	stopDaemon({runDirectory, name: NAME}, options);

@@ -1,12 +1,20 @@
 /**
- * A private mount of the backing filesystem: one glusterfs process, one directory, one FUSE connection; and what its virtual directory
- * `.meta` says about the servers.
+ * Manages a private GlusterFS mount (one glusterfs process, mount point and FUSE connection), and parses the server
+ * state in its virtual `.meta` directory.
  */
 import {rm} from 'node:fs/promises';
 import {setTimeout as delay} from 'node:timers/promises';
 import {HekafsError} from '../errors.ts';
 import {FuseConnection} from '../posix/mount.ts';
-import {pidFileOf, runningWith, startDaemon, stopDaemon, volfilePathOf} from './daemon.ts';
+import {
+	logRemedy,
+	pidFileOf,
+	runningWith,
+	startDaemon,
+	stopDaemon,
+	summarizeFailure,
+	volfilePathOf,
+} from './daemon.ts';
 import {
 	findMount,
 	GLUSTER_MOUNT_TYPE,
@@ -17,9 +25,9 @@ import {
 } from './mount-point.ts';
 import {findProcess, isAlive, stopProcess, type VerifiedProcess, waitForEnd} from './process.ts';
 
-/** From the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
+/** Relative to the root of the mount; `afr` is the name of the replicate translator in our volfiles. */
 export const REPLICATE_META = '.meta/graphs/active/afr/private';
-/** Virtual xattr of any file or directory of the mount: the number of entries that one brick lists as not healed. */
+/** A virtual xattr on any file in the mount: the number of entries that one brick lists as pending heals. */
 export const PENDING_XATTR = 'glusterfs.xattrop_index_count';
 
 /** State of cluster/replicate, see docs/GLUSTER.md. Arrays have one element for each child, in the volfile's order. */
@@ -33,12 +41,13 @@ interface ReplicateState {
 	readonly hasQuorum: boolean;
 }
 
-/** GlusterFS admits fewer children in one replica set; more are garbage. */
+/** A sanity limit: GlusterFS allows fewer children in a replica set. */
 const MAX_CHILDREN = 64;
 
 /**
- * @param text content of REPLICATE_META. Without a quorum the file can't be read (ENOTCONN).
- * @returns undefined when the text is not of that form or does not describe each child
+ * Parses the state of cluster/replicate.
+ * @param text Content of REPLICATE_META. Without quorum, reading that file fails with ENOTCONN.
+ * @returns undefined if the text is malformed or does not describe every child.
  */
 export const parseReplicateState = (text: string): ReplicateState | undefined => {
 	const values = new Map<string, string>();
@@ -62,7 +71,7 @@ export const parseReplicateState = (text: string): ReplicateState | undefined =>
 	};
 };
 
-/** @param value of PENDING_XATTR: decimal digits, NUL at the end. @returns undefined when it is something else */
+/** Parses PENDING_XATTR (decimal digits and a trailing NUL). Returns undefined if it is malformed. */
 export const parsePendingCount = (value: Buffer): number | undefined => {
 	const text = value.toString('latin1').replace(/\0$/, '');
 	return /^\d{1,15}$/.test(text) ? Number(text) : undefined;
@@ -71,26 +80,26 @@ export const parsePendingCount = (value: Buffer): number | undefined => {
 export interface ClientMountOptions {
 	/** Text of the client volfile. */
 	readonly volfile: string;
-	/** Absolute path of the mount point; made if absent, removed after the unmount. */
+	/** Absolute path of the mount point. Created if missing, and removed after the unmount. */
 	readonly directory: string;
-	/** For pid file and volfile. The mount point should lie below it, too, so that `cleanStale` finds it. */
+	/** Holds the pid file and volfile. The mount point should be below it too, so that `cleanStale` finds it. */
 	readonly runDirectory: string;
-	/** Names these files; one mount each. */
+	/** Base name of the pid file and volfile; unique per mount. */
 	readonly name: string;
 	readonly logFile: string;
-	/** How long the kernel may use attributes without asking again. Default 0.2 s. */
+	/** How long the kernel caches attributes. Default 0.2 s. */
 	readonly attributeTimeoutS?: number;
-	/** How long the kernel may use names, and the attributes that came with them. Default 0.1 s. */
+	/** How long the kernel caches dentries and the attributes returned with them. Default 0.1 s. */
 	readonly entryTimeoutS?: number;
-	/** Negative numbers are GlusterFS' own programs (-12: add-brick). */
+	/** Negative values identify GlusterFS' internal clients (-12: add-brick). */
 	readonly clientPid?: number;
 	readonly timeoutMs?: number;
 }
 
 interface UnmountOptions {
-	/** Whether programs that have files open in the mount keep the process; it ends with the last of them. */
+	/** Leave the process running while files are open in the mount. It exits when the last one is closed. */
 	readonly lazy?: boolean;
-	/** How long the process may take to end by itself before the connection is aborted. */
+	/** How long to wait for the process to exit before aborting the connection. */
 	readonly endMs?: number;
 }
 
@@ -99,40 +108,42 @@ export interface ClientMount extends AsyncDisposable {
 	readonly pid: number;
 	/** Number in /sys/fs/fuse/connections; also the minor device number (the major is 0). */
 	readonly connection: number;
-	/** Whether the process runs, and this very mount is the one at the directory. */
+	/** Whether the process is running and this mount is still the one at `directory`. */
 	alive(): boolean;
 	/**
-	 * Ends all present and later calls in the mount.
-	 * @returns false when the kernel offers no way to do so
+	 * Aborts the FUSE connection, which fails all current and future calls in the mount.
+	 * @returns false if the kernel offers no way to abort it.
 	 */
 	abort(): boolean;
-	/** Unmounts, and ends the process, by force if need be, unless `lazy`. May be called again. */
+	/** Unmounts and, unless `lazy`, stops the process, by force if necessary. Idempotent. */
 	unmount(options?: UnmountOptions): Promise<void>;
 }
 
 const DEFAULT_TIMEOUT_MS = 10_000;
 const DEFAULT_END_MS = 3000;
-/** The kernel above the overlay keeps attributes for 0.8 s more: after a second in all, every change of another node is seen. */
+/** The overlay's kernel cache adds 0.8 s, so another node's change is visible after at most one second. */
 const DEFAULT_ATTRIBUTE_S = 0.2;
-/** Long enough for the calls of one operation, and for a listing with the attributes of its entries. (ADR-0044) */
+/** Long enough for the calls of one operation, or for a listing with attributes (ADR-0044). */
 const DEFAULT_ENTRY_S = 0.1;
 /**
- * How many inodes the client keeps. Beyond GlusterFS' default of 65,536, each file that it lists makes it drop another, and a listing takes
- * three to four times as long for each file. The kernel still drops inodes when memory is short. (observed on 10.3)
+ * Size of the client's inode table. Beyond GlusterFS' default of 65,536, every listed file evicts another, which makes
+ * listings three to four times slower per file. The kernel still evicts inodes under memory pressure (observed on
+ * 10.3).
  */
 const INODES_KEPT = 1 << 20;
 const POLL_MS = 10;
 
-/** The client's arguments after those for its files. */
+/** Returns the glusterfs arguments that follow `-f`, `-p` and `-l`. */
 export const clientArguments = (o: ClientMountOptions): string[] => [
 	'--process-name',
 	'fuse',
 	`--attribute-timeout=${o.attributeTimeoutS ?? DEFAULT_ATTRIBUTE_S}`,
 	`--entry-timeout=${o.entryTimeoutS ?? DEFAULT_ENTRY_S}`,
-	// Without it, a page that was read once is served from the cache for good, whatever other nodes write (observed on 10.3).
+	// Without this, a cached page is served indefinitely, whatever other nodes write (observed on 10.3).
 	'--fopen-keep-cache=no',
 	'--auto-invalidation=yes',
-	// Without it, a direct write that fails, as appends are, cuts the file to the length that this kernel knew, and lines of other nodes are lost.
+	// Without this, a failed direct write (appends are direct) truncates the file to the size that this kernel has
+	// cached, which loses data appended by other nodes.
 	'--direct-io-mode=on',
 	`--lru-limit=${INODES_KEPT}`,
 	'--fuse-mountopts=nosuid,nodev',
@@ -144,19 +155,21 @@ const isOurs = (mount: Mount | undefined, connection?: number): mount is Mount =
 	mount?.type === GLUSTER_MOUNT_TYPE && (connection === undefined || mount.minor === connection);
 
 const mountFailed = (o: ClientMountOptions, why: string): HekafsError =>
-	new HekafsError('HEKAFS_MOUNT_FAILED', `Can't mount the config filesystem on ${o.directory}`, {
+	new HekafsError('HEKAFS_MOUNT_FAILED', `cannot mount the config filesystem on ${o.directory}`, {
 		cause: new Error(why),
-		remedy: `Read the lines with " E " at the end of ${o.logFile}.`,
+		remedy: logRemedy(o.logFile),
 	});
 
-/** glusterfs always exits with 0, and a client that a brick refuses unmounts itself again: only the mount table counts. */
+/**
+ * Polls the mount table. The exit code is useless: it is always 0, and a client that a brick rejects unmounts itself.
+ */
 const waitForMount = async (o: ClientMountOptions, process: VerifiedProcess): Promise<Mount> => {
 	const deadline = performance.now() + (o.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 	for (;;) {
 		const mount = findMount(o.directory);
 		if (isOurs(mount)) return mount;
-		if (!isAlive(process)) throw mountFailed(o, 'glusterfs ended without mounting');
-		if (performance.now() >= deadline) throw mountFailed(o, 'glusterfs runs, but did not mount in time');
+		if (!isAlive(process)) throw mountFailed(o, 'glusterfs exited without mounting');
+		if (performance.now() >= deadline) throw mountFailed(o, 'glusterfs is running but did not mount in time');
 		await delay(POLL_MS);
 	}
 };
@@ -211,10 +224,10 @@ class GlusterMount implements ClientMount {
 }
 
 /**
- * Mounts a generation of the backing filesystem. A mount says nothing about the servers: it succeeds with all of them down, and every call
- * fails with ENOTCONN until they are back.
- * @throws HEKAFS_MOUNT_FAILED · HEKAFS_BUSY · HEKAFS_MOUNTPOINT_NOT_EMPTY · HEKAFS_PROGRAM_MISSING · HEKAFS_NO_SPACE · HEKAFS_TIMEOUT;
- * nothing is left behind then
+ * Mounts a generation of the backing filesystem. This succeeds even if all servers are down; calls then fail with
+ * ENOTCONN until they are back.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED, HEKAFS_BUSY, HEKAFS_MOUNTPOINT_NOT_EMPTY, HEKAFS_PROGRAM_MISSING,
+ *   HEKAFS_NO_SPACE or HEKAFS_TIMEOUT. Nothing is left behind.
  */
 export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMount> => {
 	await prepareMountPoint(o.directory);
@@ -228,8 +241,7 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
 			args: clientArguments(o),
 			timeoutMs: o.timeoutMs ?? DEFAULT_TIMEOUT_MS,
 		});
-		if (start.kind === 'failed')
-			throw mountFailed(o, start.messages.slice(0, 3).join('; ') || `exit code ${start.exitCode}`);
+		if (start.kind === 'failed') throw mountFailed(o, summarizeFailure(start.exitCode, start.messages));
 		return new GlusterMount(o, start.process, await waitForMount(o, start.process));
 	} catch (error) {
 		takeAway(o.directory);
@@ -240,8 +252,8 @@ export const mountGeneration = async (o: ClientMountOptions): Promise<ClientMoun
 };
 
 /**
- * The mount that an earlier process has made with these options; undefined when it is gone.
- * @param isExact whether its volfile must be the same, too: only then are the servers certainly these
+ * Finds a mount that an earlier hekafsd created with these options; undefined if it is gone.
+ * @param requireSameVolfile Also compare the volfile, which guarantees that the mount uses the same servers.
  */
 export const findGeneration = async (
 	o: ClientMountOptions,

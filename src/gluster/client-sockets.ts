@@ -1,11 +1,15 @@
-/** The connections of a GlusterFS client to its bricks, as the kernel lists them: asking the client made it crash at times (ADR-0070). */
+/**
+ * Lists a GlusterFS client's brick connections from the kernel's tables. Querying the client sometimes crashed it
+ * (ADR-0070).
+ */
 import {listTcpSockets, socketDescriptorsOf} from '../posix/tcp-sockets.ts';
 
+/** Tracks the connected TCP sockets of one client process. */
 export class ClientSockets {
-	/** Known connections. A socket counts as connected until it is closed, since the machine's table of connections can be long. */
+	/** A socket counts as connected until it is closed, which avoids rereading the potentially long TCP table. */
 	#connected: ReadonlySet<number> = new Set();
 
-	/** @returns the inode number of each connected socket, which differs for each connection; undefined: there is no such process */
+	/** Returns the inode numbers of the connected sockets, unique per connection; undefined if the process is gone. */
 	of(pid: number): readonly number[] | undefined {
 		const descriptors = socketDescriptorsOf(pid);
 		if (descriptors === undefined) return undefined;

@@ -1,4 +1,4 @@
-/** Starts GlusterFS' daemons on this machine, finds out why one did not start, and removes what a killed hekafsd has left. */
+/** Starts and stops GlusterFS daemons, diagnoses failed starts, and cleans up after a killed hekafsd. */
 import {mkdir, open, readFile, rename, rm, stat, statfs, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -14,7 +14,7 @@ import {
 } from './process.ts';
 import {readOrNothing} from '../posix/process-status.ts';
 
-/** The first letter of a line: E error, C critical, A alert, M emergency; W, N, I, D, T are less severe. */
+/** A line of a GlusterFS log. Levels: E error, C critical, A alert, M emergency; W, N, I, D and T are less severe. */
 interface GlusterLogLine {
 	readonly level: string;
 	/** Name of the translator, such as `0-posix`. */
@@ -27,12 +27,13 @@ const GRAVE_LEVELS = new Set(['E', 'C', 'A', 'M']);
 /** `[2024-05-01 10:00:00.000000 +0000] E [MSGID: 113071] [posix-common.c:706:posix_init] 0-posix: message [{errno=…}]` */
 const LOG_LINE = /^\[\d[^\]]*\] ([A-Z]) (?:\[MSGID: \d+\] )?\[[^\]]*\] ([^\s:]+): (.*)$/;
 
+/** Parses one line of a GlusterFS log. Returns undefined for lines in any other format. */
 export const parseLogLine = (line: string): GlusterLogLine | undefined => {
 	const match = LOG_LINE.exec(line);
 	return match === null ? undefined : {level: match[1]!, from: match[2]!, message: match[3]!.trim()};
 };
 
-/** The messages of the lines that report an error, first cause first, each once. */
+/** Returns the distinct messages of level E or worse, oldest first. They are for matching, not for display. */
 export const errorMessages = (log: string): string[] => [
 	...new Set(
 		log
@@ -43,16 +44,43 @@ export const errorMessages = (log: string): string[] => [
 	),
 ];
 
+/** Causes of failure in plain words, by the strerror(3) or library text that GlusterFS logs. The first match wins. */
+const KNOWN_CAUSES: ReadonlyArray<readonly [RegExp, string]> = [
+	[/\/dev\/fuse/, '/dev/fuse is missing or cannot be opened'],
+	[/No space left on device|Disk quota exceeded/i, 'the disk is full'],
+	[/Read-only file system/i, 'a filesystem is read-only'],
+	[/Input\/output error/i, 'an I/O error occurred'],
+	[/Cannot allocate memory/i, 'the machine is out of memory'],
+	[/Too many open files/i, 'too many files are open'],
+	[/cannot open shared object file/i, 'a GlusterFS module or library is not installed'],
+	[/could not load (?:our cert|private key|CA list)/i, 'a TLS certificate or key cannot be loaded'],
+	[/Name or service not known|DNS resolution failed/i, 'a host name cannot be resolved'],
+	[/Permission denied|Operation not permitted/i, 'permission was denied'],
+];
+
+/**
+ * Summarizes why a GlusterFS program failed, without quoting its log. Log lines contain source locations and translator
+ * names, which mean nothing to an admin.
+ * @param messages Error messages from the log or from standard error.
+ */
+export const summarizeFailure = (exitCode: number, messages: readonly string[]): string => {
+	const known = KNOWN_CAUSES.find(([pattern]) => messages.some(message => pattern.test(message)));
+	if (known !== undefined) return known[1];
+	return exitCode === 0 ? 'GlusterFS exited unexpectedly' : `GlusterFS failed with exit code ${exitCode}`;
+};
+
+/** Returns the remedy that points the admin to a GlusterFS log. */
+export const logRemedy = (logFile: string): string => `See the error lines (" E ") at the end of ${logFile}.`;
 interface DaemonFiles {
-	/** Our own directory for pid files and volfiles; made with mode 0700 if absent. */
+	/** Holds pid files and volfiles. Created with mode 0700 if missing. */
 	readonly runDirectory: string;
-	/** Names the files: `<runDirectory>/<name>.vol` and `.pid`. */
+	/** Base name of the files: `<runDirectory>/<name>.vol` and `.pid`. */
 	readonly name: string;
 }
 
 interface DaemonOptions extends DaemonFiles {
 	readonly program: 'glusterfs' | 'glusterfsd';
-	/** Its text. */
+	/** Text of the volfile. */
 	readonly volfile: string;
 	readonly logFile: string;
 	/** The arguments after `-f`, `-p` and `-l`. */
@@ -60,38 +88,44 @@ interface DaemonOptions extends DaemonFiles {
 	readonly timeoutMs?: number | undefined;
 }
 
-/** The result of a start. `messages`: the errors in the log, first cause first. */
+/** The result of a start. `messages` holds the errors from the log, oldest first. */
 type DaemonStart =
 	| {readonly kind: 'started'; readonly process: VerifiedProcess}
 	| {readonly kind: 'failed'; readonly exitCode: number; readonly messages: readonly string[]};
 
-/** GlusterFS itself tries a port for 2 s before it gives up. */
+/** GlusterFS retries a busy port for 2 s before it gives up. */
 const START_TIMEOUT_MS = 15_000;
 const PID_FILE_TIMEOUT_MS = 2000;
 const POLL_MS = 10;
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
-/** Exit code of `nohup` when there is no such program. */
+/** Exit code of `nohup` if the program does not exist. */
 const NOT_FOUND = 127;
 /** After a failed start, only the end of the log is read. */
 const MAX_LOG_READ_BYTES = 256 * 1024;
 
+/** Returns the path of a daemon's pid file. */
 export const pidFileOf = ({runDirectory, name}: DaemonFiles): string => join(runDirectory, `${name}.pid`);
+
+/** Returns the path of a daemon's volfile. */
 export const volfilePathOf = ({runDirectory, name}: DaemonFiles): string => join(runDirectory, `${name}.vol`);
 
-/** The error for a full disk below a path. */
+/** Creates the HEKAFS_NO_SPACE error for the filesystem that holds `path`. */
 export const noSpace = (path: string, cause?: unknown): HekafsError =>
-	new HekafsError('HEKAFS_NO_SPACE', `No space left on the filesystem of ${path}`, {
+	new HekafsError('HEKAFS_NO_SPACE', `no space left on the filesystem of ${path}`, {
 		cause,
-		remedy: 'Free some space there (df shows how much there is), then try again.',
+		remedy: 'Free some space (check with df), then try again.',
 	});
 
-/** Turns ENOSPC and EDQUOT into HEKAFS_NO_SPACE, and lets other errors pass. */
+/** Converts ENOSPC and EDQUOT to HEKAFS_NO_SPACE, and returns other errors unchanged. */
 export const mapNoSpace = (path: string, error: unknown): unknown => {
 	const code = (error as NodeJS.ErrnoException).code;
 	return code === 'ENOSPC' || code === 'EDQUOT' ? noSpace(path, error) : error;
 };
 
-/** Replaces a file as a whole; only root can read it. */
+/**
+ * Replaces a file atomically, with mode 0600.
+ * @throws HekafsError HEKAFS_NO_SPACE, or the system error.
+ */
 export const writePrivateFile = async (path: string, text: string): Promise<void> => {
 	const temporary = `${path}.tmp`;
 	try {
@@ -105,9 +139,9 @@ export const writePrivateFile = async (path: string, text: string): Promise<void
 };
 
 /**
- * Makes pid file and log file with mode 0600 beforehand: the daemon would make them with our umask, which may be 0. Renames a log that has
- * grown too long to `.1`.
- * @returns the length of the log
+ * Creates the pid file and log file with mode 0600, because the daemon would use our umask, which may be 0. Rotates an
+ * oversized log to `.1`.
+ * @returns The length of the log in bytes.
  */
 const prepareFiles = async (pidFile: string, logFile: string): Promise<number> => {
 	try {
@@ -144,16 +178,16 @@ const waitForProcess = async (pidFile: string): Promise<VerifiedProcess | undefi
 	}
 };
 
-/** Whether a filesystem has no room at all: then a daemon can't even log why it fails. */
+/** Whether a filesystem is out of blocks or inodes, in which case a daemon cannot even log why it failed. */
 export const isFull = async (path: string): Promise<boolean> => {
 	const space = await statfs(path).catch(() => undefined);
 	return space !== undefined && (space.bavail === 0 || (space.files > 0 && space.ffree === 0));
 };
 
 /**
- * Writes the volfile, starts the program and waits until its translators are ready (glusterfsd then listens). Expected failures are
- * returned.
- * @throws HEKAFS_PROGRAM_MISSING · HEKAFS_TIMEOUT (nothing is left running) · HEKAFS_NO_SPACE
+ * Writes the volfile, starts the daemon, and waits until its translators are initialized (glusterfsd is then
+ * listening). A daemon that exits during startup is reported in the result.
+ * @throws HekafsError HEKAFS_PROGRAM_MISSING, HEKAFS_NO_SPACE or HEKAFS_TIMEOUT. Nothing is left running.
  */
 export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
 	const pidFile = pidFileOf(o);
@@ -162,7 +196,7 @@ export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
 	await writePrivateFile(volfilePath, o.volfile);
 	let result;
 	try {
-		// With nohup, since Debian's logrotate sends SIGHUP to all processes called glusterfs, which ends one that has just begun.
+		// Debian's logrotate sends SIGHUP to every process named glusterfs, which kills one that is still starting.
 		const command = [o.program, '-f', volfilePath, '-p', pidFile, '-l', o.logFile, ...o.args];
 		result = await run('nohup', command, {timeoutMs: o.timeoutMs ?? START_TIMEOUT_MS});
 		if (result.exitCode === NOT_FOUND) throw programMissing(o.program);
@@ -179,8 +213,9 @@ export const startDaemon = async (o: DaemonOptions): Promise<DaemonStart> => {
 };
 
 /**
- * Stops the daemon with these files, if it runs, and removes them.
- * @returns whether it ran
+ * Stops a daemon, and removes its pid file and volfile.
+ * @returns Whether it was running.
+ * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
  */
 export const stopDaemon = async (files: DaemonFiles, options?: StopOptions): Promise<boolean> => {
 	const process = await findProcess(pidFileOf(files));
@@ -190,35 +225,35 @@ export const stopDaemon = async (files: DaemonFiles, options?: StopOptions): Pro
 	return process !== undefined;
 };
 
-/** The daemon with these files, if it runs with exactly this volfile. */
+/** Returns the daemon's process if it is running with exactly this volfile. */
 export const runningWith = async (
 	files: DaemonFiles,
 	volfile: string,
 ): Promise<VerifiedProcess | undefined> => {
-	// This is asked at each turn of the loop: see process.ts.
+	// Called on every tick of the control loop; see process.ts.
 	return readOrNothing(volfilePathOf(files)) === volfile ? findProcess(pidFileOf(files)) : undefined;
 };
 
 interface CleanStaleOptions {
-	/** Pid files of processes that must go on, such as a brick that other nodes use. */
+	/** Pid files of processes to leave running, such as a brick that other nodes use. */
 	readonly keep?: readonly string[];
-	/** A mount point that stays. */
+	/** A mount point to leave mounted. */
 	readonly keepMount?: string | undefined;
-	/** From SIGTERM to SIGKILL for each process. */
+	/** Grace period between SIGTERM and SIGKILL. */
 	readonly termMs?: number;
 }
 
 interface CleanStaleResult {
 	/** Mount points that were unmounted. */
 	readonly mounts: readonly string[];
-	/** Processes that were ended. */
+	/** Processes that were stopped. */
 	readonly pids: readonly number[];
 }
 
 /**
- * Removes what a killed hekafsd has left below its run directory: mounts and GlusterFS processes.
- * @param runDirectory absolute; only what lies below it is touched
- * @throws HEKAFS_MOUNT_FAILED · HEKAFS_TIMEOUT when a process does not even end by SIGKILL
+ * Removes the mounts and GlusterFS processes that a killed hekafsd has left behind.
+ * @param runDirectory Absolute path. Nothing outside it is touched.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED, or HEKAFS_TIMEOUT if a process survives SIGKILL.
  */
 export const cleanStale = async (
 	runDirectory: string,

@@ -1,6 +1,6 @@
 /**
- * Traces on a brick of changes that a power failure, a full disk or the death of a client has cut off: marks that GlusterFS never removes,
- * and half-made files.
+ * Cleans up after transactions that were interrupted by a power failure, a full disk or a client crash: dirty flags
+ * that GlusterFS never clears, and partially created files.
  */
 import {link, lstat, mkdir, readdir, realpath, rm, rmdir, unlink, writeFile} from 'node:fs/promises';
 import {dirname, join} from 'node:path';
@@ -20,20 +20,25 @@ import {
 } from './brick-tree.ts';
 
 export const DIRTY = cstring('trusted.afr.dirty');
-/** Three numbers of 32 bits: for content, attributes and names. */
+/** Three 32-bit counters: data, metadata and entries. */
 const DIRTY_BYTES = 12;
 const NAMES_AT = 8;
 /**
- * How often a directory's marks are looked at. Marks of clients that are still there come and go; those seen each time are of dead ones.
+ * How often a directory's dirty count is sampled. Live clients raise and lower it; the minimum belongs to dead
+ * clients.
  */
 const SAMPLES = 40;
-/** No client takes longer from the first server to the last: it would have given up the one that hangs. */
+/** The longest time a client takes from the first server to the last; by then it has given up on a hung server. */
 const RECENT_MS = 10_000;
 const BETWEEN_SAMPLES_MS = 15;
 
 const isGone = (result: number): boolean => result === -ERRNO.ENODATA || result === -ERRNO.ENOENT;
 
-/** A file's marks of changes under way. @returns undefined when it has no such attribute, or no longer exists */
+/**
+ * Reads `trusted.afr.dirty`.
+ * @returns The 12-byte value; undefined if the attribute or the file does not exist.
+ * @throws Any other system error.
+ */
 export const dirtyOf = (path: string | Buffer): Buffer | undefined => {
 	const value = Buffer.alloc(DIRTY_BYTES);
 	const size = lgetxattr(cstring(path), DIRTY, value);
@@ -42,14 +47,14 @@ export const dirtyOf = (path: string | Buffer): Buffer | undefined => {
 };
 
 /**
- * How many changes of names are marked as under way in a directory. The number is below zero after a client was taken for dead and ended
- * its change after all.
+ * Returns a directory's count of entry transactions in progress. It is negative if a client that was presumed dead
+ * finished its transaction after all.
  */
 const marksOn = (path: string | Buffer): number => dirtyOf(path)?.readInt32BE(NAMES_AT) ?? 0;
 
 /**
- * Subtracts marks. If GlusterFS counts at the same moment, one of the two changes is lost: the number is off by one, and is corrected at a
- * later look.
+ * Lowers the dirty count. If GlusterFS updates it concurrently, one update is lost; a later check corrects the
+ * resulting error of one.
  */
 const takeAway = (path: string | Buffer, marks: number): void => {
 	const value = dirtyOf(path);
@@ -59,7 +64,7 @@ const takeAway = (path: string | Buffer, marks: number): void => {
 	if (result < 0 && !isGone(result)) throw systemError(errnoName(result), `setxattr of ${String(path)}`);
 };
 
-/** Directories with marks; one that is in two indices comes twice. */
+/** Yields directories with a non-zero dirty count. A directory listed in two indices is yielded twice. */
 const markedOn = async function* (brick: string, indices: readonly IndexName[]): AsyncGenerator<IndexedFile> {
 	for (const name of indices)
 		try {
@@ -81,14 +86,14 @@ const leftOn = async (path: string): Promise<number> => {
 };
 
 /**
- * Our own index beside those of GlusterFS: directories in which a change may have been made on some servers only. It outlives the process
- * and the next power cut: an entry is on the disk before its mark is removed.
+ * HekaFS' own index, next to those of GlusterFS. It lists suspect directories, in which a change may have reached only
+ * some servers. An entry is on disk before the dirty flag is cleared, so it survives a crash or power failure.
  */
 const HALF = join(INDICES, 'hekafs-half');
 const GFID_ATTRIBUTE = cstring('trusted.gfid');
 const GFID_BYTES = 16;
 
-/** @returns undefined when the directory no longer exists */
+/** Returns a directory's gfid, or undefined if the directory no longer exists. */
 const gfidOf = (directory: string | Buffer): string | undefined => {
 	const value = Buffer.alloc(GFID_BYTES);
 	if (lgetxattr(cstring(directory), GFID_ATTRIBUTE, value) !== GFID_BYTES) return undefined;
@@ -106,12 +111,12 @@ const noteHalf = async (brick: string, gfid: string): Promise<void> => {
 		await mkdir(join(brick, HALF), {recursive: true});
 		await writeFile(join(brick, HALF, gfid), '');
 	} catch (error) {
-		// On a full disk the mark has to go nevertheless: with it, nothing in the directory is ever healed.
+		// Clear the flag even on a full disk: while it is set, nothing in the directory is healed.
 		if (!isCode(error, 'ENOSPC') && !isCode(error, 'EDQUOT')) throw error;
 	}
 };
 
-/** Names in a directory, from the root of the brick. */
+/** The entries of a directory, whose path is relative to the brick. */
 interface NamesOnBrick {
 	readonly gfid: string;
 	readonly directory: Buffer;
@@ -119,21 +124,22 @@ interface NamesOnBrick {
 }
 
 /**
- * The marks with which GlusterFS counts the changes under way in a directory while a server is away (`trusted.afr.dirty`). A client that
- * dies during a change leaves its mark for good. Because of it, AFR does not heal a server that returns, but merges the names of all
- * servers (`afr_does_witness_exist`). Then removed files come back, and a directory in which a file was replaced can't be read. (observed;
- * docs/adr/0055)
+ * Clears stale dirty flags (`trusted.afr.dirty`), with which GlusterFS counts a directory's transactions in progress
+ * while a server is down.
+ * A client that dies during a transaction leaves its flag set permanently. AFR then merges the entries of all servers
+ * instead of healing the one that returns (`afr_does_witness_exist`). This resurrects deleted files, and makes a
+ * directory unreadable if a file in it was replaced (observed; ADR-0055).
  */
 export class ChangeMarks {
-	/** By gfid: when the mark was first seen. */
+	/** When each flag was first seen, by gfid. */
 	#sinceMs = new Map<string, number>();
 
 	/**
-	 * Removes all marks. The brick must not be running, so no client can be in the middle of a change.
-	 * @param brick its directory
+	 * Clears all dirty flags. The brick must be stopped, so that no transaction is in progress.
+	 * @param brick The brick directory.
 	 */
 	async takeAll(brick: string): Promise<void> {
-		// All directories, not only those in the index: on a full disk GlusterFS can mark one without putting it there.
+		// Walk all directories: on a full disk, GlusterFS can set a flag without indexing the directory.
 		for await (const {path} of directoriesOf(brick)) {
 			const marks = marksOn(path);
 			if (marks !== 0) await this.#takeFrom(brick, path, marks);
@@ -141,14 +147,14 @@ export class ChangeMarks {
 	}
 
 	/**
-	 * Notes the directories in which names were changed last. While all servers are up AFR marks no change of names, so after a power cut
-	 * nothing else tells that one was made on some servers only. The brick must not be running.
+	 * Records the most recently changed directories as suspect. AFR sets no dirty flag for entry changes while all
+	 * servers are up, so after a power failure nothing else reveals a partial change. The brick must be stopped.
 	 */
 	async noteRecent(brick: string): Promise<void> {
 		const changes: Array<{readonly path: Buffer; readonly ctimeMs: number}> = [];
 		for await (const {path} of directoriesOf(brick))
 			changes.push({path, ctimeMs: (await lstat(path)).ctimeMs});
-		// A brick that was just made has no directory but its own.
+		// A new brick has only its root directory.
 		if (changes.length === 1) return;
 		const lastMs = changes.reduce((last, {ctimeMs}) => Math.max(last, ctimeMs), 0);
 		for (const {path, ctimeMs} of changes) {
@@ -158,9 +164,10 @@ export class ChangeMarks {
 	}
 
 	/**
-	 * Removes marks that are so old that no client will.
-	 * @param indices in which directories are looked for: on a full disk GlusterFS can mark one without putting it into `dirty`
-	 * @returns from how many directories
+	 * Clears dirty flags that are too old to belong to a live client.
+	 * @param indices The indices to search. On a full disk, GlusterFS can set a flag without adding the directory to
+	 *   `dirty`.
+	 * @returns The number of directories cleared.
 	 */
 	async takeOld(brick: string, olderThanMs: number, indices: readonly IndexName[]): Promise<number> {
 		const nowMs = performance.now();
@@ -180,12 +187,12 @@ export class ChangeMarks {
 		return taken;
 	}
 
-	/** Whether there are directories for which `whole` was not called since they were marked. */
+	/** Whether any suspect directory still awaits `markConsistent`. */
 	async areHalf(brick: string): Promise<boolean> {
 		return (await halfIn(brick)).length > 0;
 	}
 
-	/** The names in these directories. When all servers are up, AFR makes a name the same on all of them as soon as it is looked up. */
+	/** Yields the entries of each suspect directory. With all servers up, a lookup makes AFR reconcile an entry. */
 	async *half(brick: string): AsyncGenerator<NamesOnBrick> {
 		const top = await realpath(brick, {encoding: 'buffer'});
 		for (const gfid of await halfIn(brick)) {
@@ -203,7 +210,7 @@ export class ChangeMarks {
 		}
 	}
 
-	/** To be called when all names in that directory are the same on all servers. */
+	/** Removes a directory from the suspect index, once its entries are the same on all servers. */
 	async whole(brick: string, gfid: string): Promise<void> {
 		await rm(join(brick, HALF, gfid), {force: true});
 	}
@@ -215,10 +222,10 @@ export class ChangeMarks {
 	}
 }
 
-/** While the brick runs, a younger file may still be in the making. */
+/** While the brick is running, a younger file may still be being created. */
 export const RUNNING_MIN_AGE_MS = 10_000;
 
-/** @returns null when the file has no gfid; undefined when it no longer exists */
+/** Returns a file's gfid; null if it has none; undefined if the file no longer exists. */
 const gfidIfAny = (file: Buffer): Buffer | null | undefined => {
 	const gfid = Buffer.alloc(GFID_BYTES);
 	const size = lgetxattr(cstring(file), GFID_ATTRIBUTE, gfid);
@@ -239,11 +246,11 @@ const makeHandle = async (brick: string, file: Buffer, gfid: Buffer): Promise<bo
 	);
 };
 
-/** @returns whether there was something to mend */
+/** Repairs one partially created file. Returns whether it needed repair. */
 const mendOne = async (brick: string, file: Buffer, minAgeMs: number): Promise<boolean> => {
 	const found = await lstat(file).catch(() => undefined);
 	if (found === undefined || Date.now() - found.ctimeMs < minAgeMs) return false;
-	// A file with a handle has two names. The handle of a directory is a symbolic link.
+	// A file with a handle has at least two links. A directory's handle is a symbolic link.
 	if (!found.isDirectory() && found.nlink > 1) return false;
 	const gfid = gfidIfAny(file);
 	if (gfid === undefined) return false;
@@ -256,9 +263,9 @@ const mendOne = async (brick: string, file: Buffer, minAgeMs: number): Promise<b
 };
 
 /**
- * Removes files that only GlusterFS' own handle leads to. A brick that dies while a file loses its last name leaves such a handle. No other
- * server has the file, so the heal of one that is listed never ends.
- * @returns how many
+ * Removes indexed files whose only link is their gfid handle. A brick that crashes during the last unlink leaves such
+ * a handle. No other server has the file, so its heal never completes.
+ * @returns The number of handles removed.
  */
 const removeNameless = async (brick: string, minAgeMs: number): Promise<number> => {
 	let removed = 0;
@@ -277,15 +284,15 @@ const removeNameless = async (brick: string, minAgeMs: number): Promise<number> 
 };
 
 /**
- * Mends files that GlusterFS has left half-made in a brick, because the disk was full or the machine died at that moment (`posix_create` of
- * 10.3). GlusterFS can't heal a directory with such a file. (observed; docs/adr/0056)
- * - Each file has a second name below `.glusterfs`, its handle, by which GlusterFS finds it by gfid. A missing handle is made.
- * - A file without a gfid was never acknowledged. If it is empty, it is removed.
- * - A handle without a file, which is to be healed, is removed.
- * @param brick its directory
- * @param minAgeMs younger files are left alone: 0 while the brick does not run, else RUNNING_MIN_AGE_MS
- * @returns how many files and directories were completed or removed
- * @throws the system error, when the disk is still full
+ * Repairs files that GlusterFS created only partially because of a full disk or a crash (`posix_create` in 10.3).
+ * GlusterFS cannot heal a directory that contains one (observed; ADR-0056).
+ * - A missing gfid handle (the hard link below `.glusterfs`) is created.
+ * - An empty file without a gfid is removed; its creation was never acknowledged.
+ * - A handle that is pending heal but has no file is removed.
+ * @param brick The brick directory.
+ * @param minAgeMs Younger files are skipped. Use 0 for a stopped brick, and RUNNING_MIN_AGE_MS otherwise.
+ * @returns The number of files and directories completed or removed.
+ * @throws The system error if the disk is still full.
  */
 export const mendHalfMade = async (brick: string, minAgeMs: number): Promise<number> => {
 	let mended = await removeNameless(brick, minAgeMs);

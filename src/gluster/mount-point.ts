@@ -1,6 +1,6 @@
 /**
- * Mount points: the table of mounts, and the directory below a private mount. That directory is closed, empty and immutable, so that
- * nothing is written into it while nothing is mounted (P9).
+ * Reads the mount table and manages the mount points of private mounts. A mount point is private, empty and immutable,
+ * so nothing can be written to it while it is unmounted (P9).
  */
 import {closeSync, openSync, readFileSync} from 'node:fs';
 import {mkdir, readdir, rmdir} from 'node:fs/promises';
@@ -12,7 +12,7 @@ import {MNT, umount2, UMOUNT_NOFOLLOW} from '../posix/mount.ts';
 export interface Mount {
 	readonly id: number;
 	readonly parentId: number;
-	/** st_dev of files in it. For FUSE `minor` is the number in /sys/fs/fuse/connections. */
+	/** The st_dev of files in the mount. For FUSE, `minor` is the number in /sys/fs/fuse/connections. */
 	readonly major: number;
 	readonly minor: number;
 	/** Bytes: a path need not be UTF-8. */
@@ -32,10 +32,10 @@ const unescape = (field: string): Buffer =>
 		'latin1',
 	);
 
-/** One line; undefined when it does not have the documented form. */
+/** Parses one line of mountinfo. Returns undefined if it is malformed. */
 const parseLine = (line: string): Mount | undefined => {
 	const fields = line.split(' ');
-	// Between the 6th field and a single '-' stand any number of optional ones.
+	// Any number of optional fields may follow the sixth, terminated by a single '-'.
 	const dash = fields.indexOf('-', 6);
 	const [id, parentId, device, , mountPoint, options] = fields;
 	const [type, source] = dash === -1 ? [] : fields.slice(dash + 1);
@@ -61,8 +61,9 @@ const parseLine = (line: string): Mount | undefined => {
 };
 
 /**
- * @param text the bytes of /proc/self/mountinfo, see proc_pid_mountinfo(5)
- * @returns its mounts in the order of mounting; unknown lines are left out
+ * Parses /proc/self/mountinfo, skipping malformed lines.
+ * @returns The mounts in the order in which they were mounted.
+ * @see proc_pid_mountinfo(5)
  */
 export const parseMountTable = (text: Buffer): Mount[] =>
 	text
@@ -78,8 +79,8 @@ const isAtOrBelow = (path: Buffer, directory: Buffer): boolean =>
 	(path.length === directory.length || path[directory.length] === SLASH || directory.at(-1) === SLASH);
 
 /**
- * The mounts that a path passes through, from the root; the file itself lies in the last one. The table also lists mounts that no path
- * reaches, since another one covers a directory above: a new namespace begins with the mounts of the old one.
+ * Returns the mounts that a path crosses, outermost first. The table also lists unreachable mounts that are covered by
+ * a mount on a parent directory, since a new namespace inherits the mounts of the old one.
  */
 const mountsOnTheWay = (table: readonly Mount[], path: Buffer): readonly Mount[] => {
 	const ids = new Set(table.map(({id}) => id));
@@ -101,14 +102,14 @@ const mountsOnTheWay = (table: readonly Mount[], path: Buffer): readonly Mount[]
 	}
 };
 
-/** The mount that is visible at exactly this path: the last one, if several cover each other. */
+/** Returns the mount visible at exactly this path: the topmost, if several are stacked. */
 export const mountAt = (table: readonly Mount[], path: string): Mount | undefined => {
 	const wanted = Buffer.from(path);
 	const mount = mountsOnTheWay(table, wanted).at(-1);
 	return mount?.mountPoint.equals(wanted) === true ? mount : undefined;
 };
 
-/** All reachable mounts at or below a directory, in the order in which they can be unmounted. */
+/** Returns the reachable mounts at or below a directory, in an order in which they can be unmounted. */
 export const mountsBelow = (table: readonly Mount[], directory: string): Mount[] => {
 	const above = Buffer.from(directory);
 	return table
@@ -121,12 +122,13 @@ export const mountsBelow = (table: readonly Mount[], directory: string): Mount[]
 
 export const GLUSTER_MOUNT_TYPE = 'fuse.glusterfs';
 
+/** Reads the mount table of this process. */
 export const readMountTable = (): Mount[] => parseMountTable(readFileSync('/proc/self/mountinfo'));
 
-/** The mount seen at this path, undefined when nothing is mounted on it. */
+/** Returns the mount visible at this path, if any. */
 export const findMount = (directory: string): Mount | undefined => mountAt(readMountTable(), directory);
 
-/** The GlusterFS mounts at or below a directory, in the order in which they can be unmounted. */
+/** Returns the GlusterFS mounts at or below a directory, in an order in which they can be unmounted. */
 export const findGlusterMounts = (directory: string): Mount[] =>
 	mountsBelow(readMountTable(), directory).filter(mount => mount.type === GLUSTER_MOUNT_TYPE);
 
@@ -142,24 +144,24 @@ const setImmutable = (directory: string, immutable: boolean): void => {
 };
 
 /**
- * Makes the directory (0700) if need be, and closes it. Nothing may be mounted there.
- * @throws HEKAFS_BUSY when something is mounted on it · HEKAFS_MOUNTPOINT_NOT_EMPTY
+ * Creates a mount point with mode 0700 if needed, and makes it immutable.
+ * @throws HekafsError HEKAFS_BUSY if something is mounted on it; HEKAFS_MOUNTPOINT_NOT_EMPTY.
  */
 export const prepareMountPoint = async (directory: string): Promise<void> => {
 	const mounted = findMount(directory);
 	if (mounted !== undefined)
 		throw new HekafsError('HEKAFS_BUSY', `${mounted.type} is already mounted on ${directory}`, {
-			remedy: `If it is a left-over: umount -l ${directory}`,
+			remedy: `If the mount is stale, run: umount -l ${directory}`,
 		});
 	await mkdir(directory, {recursive: true, mode: 0o700});
 	if ((await readdir(directory)).length > 0)
 		throw new HekafsError('HEKAFS_MOUNTPOINT_NOT_EMPTY', `${directory} is not empty`, {
-			remedy: 'Move its content away: it would be hidden by the mount.',
+			remedy: 'Move its contents elsewhere; the mount would hide them.',
 		});
 	setImmutable(directory, true);
 };
 
-/** Removes the directory after it was unmounted. If it is not empty, or still mounted, it stays. */
+/** Removes a mount point, unless it is still mounted or not empty. */
 export const removeMountPoint = async (directory: string): Promise<void> => {
 	if (findMount(directory) !== undefined) return;
 	try {
@@ -172,9 +174,10 @@ export const removeMountPoint = async (directory: string): Promise<void> => {
 };
 
 /**
- * Unmounts, lazily when files are open in the mount. Sends nothing to the filesystem's process: umount2(2) looks the path up without
- * revalidating the mount's root, so a process that hangs can't hold it up.
- * @returns 'unmounted', 'detached' (lazily), or 'absent' when nothing is mounted there
+ * Unmounts a directory, lazily if files are still open. A hung FUSE server cannot block this, because umount2(2) does
+ * not revalidate the root of the mount.
+ * @returns 'unmounted', 'detached' (lazily), or 'absent' if nothing was mounted.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED if even the lazy unmount fails.
  */
 export const takeAway = (directory: string): 'unmounted' | 'detached' | 'absent' => {
 	const result = umount2(directory, UMOUNT_NOFOLLOW);
@@ -182,7 +185,7 @@ export const takeAway = (directory: string): 'unmounted' | 'detached' | 'absent'
 	if (result === -ERRNO.EINVAL || result === -ERRNO.ENOENT) return 'absent';
 	const lazily = umount2(directory, UMOUNT_NOFOLLOW | MNT.DETACH);
 	if (lazily >= 0) return 'detached';
-	throw new HekafsError('HEKAFS_MOUNT_FAILED', `Can't unmount ${directory}`, {
+	throw new HekafsError('HEKAFS_MOUNT_FAILED', `cannot unmount ${directory}`, {
 		cause: new Error(`umount2: ${errnoName(lazily)}`),
 		remedy: `Try: umount -l ${directory}`,
 	});

@@ -1,4 +1,4 @@
-/** Our GlusterFS processes: found by pid file and verified by their command line before they get a signal. */
+/** Finds and stops our GlusterFS processes. A process is verified by its command line before it is signalled. */
 import {readdir, readFile, readlink, rm, stat} from 'node:fs/promises';
 import {basename, dirname, normalize} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -8,14 +8,14 @@ import {readOrNothing, startTicksOf} from '../posix/process-status.ts';
 export interface VerifiedProcess {
 	readonly pid: number;
 	readonly pidFile: string;
-	/** Start time in clock ticks since boot: tells a process from a later one with the same pid. */
+	/** Start time in clock ticks since boot, which distinguishes this process from a later one with the same pid. */
 	readonly startTicks: string;
 }
 
 export interface StopOptions {
-	/** From SIGTERM to SIGKILL. 0: SIGKILL at once. */
+	/** Grace period between SIGTERM and SIGKILL; 0 sends SIGKILL at once. */
 	readonly termMs?: number;
-	/** From SIGKILL to giving up. */
+	/** How long to wait after SIGKILL before giving up. */
 	readonly killMs?: number;
 }
 
@@ -24,14 +24,14 @@ const DEFAULT_KILL_MS = 3000;
 const POLL_MS = 10;
 const PROGRAMS = new Set(['glusterfs', 'glusterfsd']);
 
-/** @param text content of a pid file. @returns undefined when it is not a plausible process id */
+/** Parses the content of a pid file. Returns undefined if it is not a plausible pid. */
 export const parsePid = (text: string): number | undefined => {
 	const match = /^\s*(\d{1,9})\s*$/.exec(text);
 	const pid = Number(match?.[1] ?? 0);
 	return pid > 1 ? pid : undefined;
 };
 
-/** @param text content of /proc/PID/cmdline. @returns the file given with `-p` when the program is GlusterFS, else undefined */
+/** Returns the `-p` argument from the text of /proc/PID/cmdline; undefined if the program is not GlusterFS. */
 export const pidFileOfCommandLine = (text: string): string | undefined => {
 	const args = text.split('\0');
 	if (!PROGRAMS.has(basename(args[0] ?? ''))) return undefined;
@@ -39,7 +39,7 @@ export const pidFileOfCommandLine = (text: string): string | undefined => {
 	return at === -1 ? undefined : args[at + 1];
 };
 
-/** Whether the process has the same directory at that path: another mount namespace may have a different one of that name. */
+/** Whether a process sees the same directory at this path as we do. It may be in another mount namespace. */
 const seesSameDirectory = async (pid: number, directory: string): Promise<boolean> => {
 	try {
 		const [ours, its] = await Promise.all([
@@ -53,19 +53,18 @@ const seesSameDirectory = async (pid: number, directory: string): Promise<boolea
 };
 
 /**
- * Whether the process belongs to this machine: one with another root directory belongs to a container or chroot that shares our process
- * ids.
+ * Whether a process shares our root directory. If not, it is in a container or chroot that shares our pid namespace.
  */
 const hasOurRoot = async (pid: number): Promise<boolean> => seesSameDirectory(pid, '/');
 
-/** Whether the process has our user: others can give a process any name and any arguments. */
+/** Whether a process runs as our user. Other users can give a process any name and arguments. */
 const hasOurUser = (pid: number): boolean => {
 	const [real, effective] =
 		/^Uid:\t(.*)$/m.exec(readOrNothing(`/proc/${pid}/status`))?.[1]?.split('\t') ?? [];
 	return [real, effective].every(uid => uid === String(process.geteuid?.()));
 };
 
-/** This machine's processes of that name. */
+/** Returns the pids of the processes with this name that share our root directory. */
 export const findByName = async (name: string): Promise<number[]> => {
 	const pids = (await readdir('/proc')).map(parsePid).filter(pid => pid !== undefined);
 	const named = pids.filter(pid => readOrNothing(`/proc/${pid}/comm`).trimEnd() === name);
@@ -73,7 +72,7 @@ export const findByName = async (name: string): Promise<number[]> => {
 	return named.filter((_, i) => ours[i]);
 };
 
-/** Verified processes: a process keeps its command line and its root. */
+/** Cache of verified processes; their command line and root do not change. */
 const verified = new Map<number, VerifiedProcess>();
 const VERIFIED_MAX = 100;
 
@@ -81,7 +80,7 @@ const verify = async (pid: number): Promise<VerifiedProcess | undefined> => {
 	const known = verified.get(pid);
 	if (known !== undefined && isAlive(known)) return known;
 	verified.delete(pid);
-	// The name is read first, and the command line only of GlusterFS' processes: to read it can take long.
+	// Check the name first, because reading the command line of an arbitrary process can be slow.
 	if (!PROGRAMS.has(readOrNothing(`/proc/${pid}/comm`).trimEnd())) return undefined;
 	const pidFile = pidFileOfCommandLine(await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => ''));
 	const startTicks = startTicksOf(pid);
@@ -94,7 +93,7 @@ const verify = async (pid: number): Promise<VerifiedProcess | undefined> => {
 	return found;
 };
 
-/** All GlusterFS processes whose pid file lies below a directory, whether or not that file still exists. */
+/** Finds all GlusterFS processes whose pid file is below a directory, even if the file no longer exists. */
 export const findProcessesBelow = async (directory: string): Promise<VerifiedProcess[]> => {
 	const prefix = directory.endsWith('/') ? directory : `${directory}/`;
 	const pids = (await readdir('/proc')).map(parsePid).filter(pid => pid !== undefined);
@@ -102,7 +101,7 @@ export const findProcessesBelow = async (directory: string): Promise<VerifiedPro
 	return found.filter(process => process?.pidFile.startsWith(prefix) === true) as VerifiedProcess[];
 };
 
-/** The running process that was started with this pid file, even if that file was lost. */
+/** Finds the running process that was started with this pid file, even if the file was lost. */
 export const findProcess = async (pidFile: string): Promise<VerifiedProcess | undefined> => {
 	const pid = parsePid(readOrNothing(pidFile));
 	const named = pid === undefined ? undefined : await verify(pid);
@@ -111,10 +110,10 @@ export const findProcess = async (pidFile: string): Promise<VerifiedProcess | un
 	return others.find(process => process.pidFile === pidFile);
 };
 
-/** Whether exactly this process still runs; a zombie does not. */
+/** Whether this exact process is still running. A zombie is not. */
 export const isAlive = ({pid, startTicks}: VerifiedProcess): boolean => startTicksOf(pid) === startTicks;
 
-/** @returns whether the process has ended within that time */
+/** Waits for a process to exit. Returns false on timeout. */
 export const waitForEnd = async (process: VerifiedProcess, timeoutMs: number): Promise<boolean> => {
 	const deadline = performance.now() + timeoutMs;
 	while (isAlive(process)) {
@@ -137,8 +136,8 @@ const signalTo = (target: VerifiedProcess, signal: NodeJS.Signals): void => {
 const CHANGELOG_SOCKET = /^(?:\S+ ){6} *(\d+) (\/.*\/changelog-[^/]+\.sock)$/;
 
 /**
- * The socket on which features/changelog of a brick listens, and which nothing uses. GlusterFS removes it when a brick starts, but not when
- * it ends.
+ * Finds the unused sockets on which a brick's features/changelog listens. GlusterFS removes them when a brick starts,
+ * but not when it exits.
  */
 const changelogSocketsOf = async (pid: number): Promise<string[]> => {
 	const directory = `/proc/${pid}/fd`;
@@ -155,8 +154,8 @@ const changelogSocketsOf = async (pid: number): Promise<string[]> => {
 };
 
 /**
- * Ends a process: SIGTERM, then SIGKILL. Removes its pid file, and the socket that a brick leaves.
- * @throws HEKAFS_TIMEOUT when not even SIGKILL ends it in time (it waits for a disk or a mount)
+ * Stops a process with SIGTERM, then SIGKILL. Removes its pid file, and the socket that a brick leaves behind.
+ * @throws HekafsError HEKAFS_TIMEOUT if it survives SIGKILL because it is blocked on a disk or a mount.
  */
 export const stopProcess = async (
 	process: VerifiedProcess,
@@ -167,8 +166,8 @@ export const stopProcess = async (
 	if (termMs === 0 || !(await waitForEnd(process, termMs))) {
 		signalTo(process, 'SIGKILL');
 		if (!(await waitForEnd(process, killMs)))
-			throw new HekafsError('HEKAFS_TIMEOUT', `Process ${process.pid} (${process.pidFile}) does not end`, {
-				remedy: `It waits in the kernel, probably for a disk: see /proc/${process.pid}/wchan and the kernel log.`,
+			throw new HekafsError('HEKAFS_TIMEOUT', `process ${process.pid} (${process.pidFile}) does not exit`, {
+				remedy: `The process is blocked in the kernel, probably on a disk. See /proc/${process.pid}/wchan and the kernel log.`,
 			});
 	}
 	for (const path of [process.pidFile, ...sockets]) await rm(path, {force: true});

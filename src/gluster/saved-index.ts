@@ -1,6 +1,7 @@
 /**
- * Saves a brick's index of pending heals before a server is retired, and restores it if that server stays after all. A self-heal daemon that
- * doesn't know a server takes what that server lacks out of the index; the blame in the files' attributes stays. (ADR-0085)
+ * Saves a brick's index of pending heals before a server is retired, and restores it if the retirement is aborted. A
+ * self-heal daemon that does not know a server drops that server's pending heals from the index, although the blame in
+ * the xattrs remains (ADR-0085).
  */
 import {randomUUID} from 'node:crypto';
 import {link, mkdir, readdir, readFile, rm, writeFile} from 'node:fs/promises';
@@ -13,9 +14,9 @@ import {entryPath, fileOf, indexedFiles, INDICES} from './brick-tree.ts';
 import {DIRTY, dirtyOf} from './dirty-flags.ts';
 
 interface SavedFile {
-	/** Of a directory: the names that have changed, a character for each byte. AFR heals only these (`granular-entry-heal`). */
+	/** For a directory: the changed names, in Latin-1. AFR heals only these (`granular-entry-heal`). */
 	readonly names?: readonly string[];
-	/** Of other files: `trusted.afr.dirty` in hex. A write that was cut off leaves nothing else. */
+	/** For other files: `trusted.afr.dirty` in hex, the only trace of an interrupted write. */
 	readonly dirty?: string | undefined;
 }
 
@@ -26,7 +27,7 @@ const savedPath = (brick: string, clientName: string): string =>
 	join(brick, INDICES, `hekafs-saved-${clientName}`);
 const changedNamesPath = (brick: string, gfid: string): string => join(brick, INDICES, 'entry-changes', gfid);
 
-/** For `catch`: takes an error with this code for no result. */
+/** Returns a `catch` handler that turns an error with this code into undefined. */
 const allow =
 	(code: 'ENOENT' | 'EEXIST') =>
 	(error: unknown): undefined => {
@@ -35,16 +36,16 @@ const allow =
 
 const readSaved = async (path: string): Promise<SavedIndex | undefined> => {
 	const text = await readFile(path, 'utf8').catch(allow('ENOENT'));
-	// Only `saveIndex` writes this file, and replaces it as a whole.
+	// Only `saveIndex` writes this file, and it does so atomically.
 	return text === undefined ? undefined : (JSON.parse(text) as SavedIndex);
 };
 
 /**
- * Saves the index on the brick's disk. An index that was saved and not restored yet stays: nobody has written to the brick since, and a
- * daemon may have taken entries out.
- * @param brick its directory
- * @param clientName client translator of the leaving server: `cfs-<uuid>`
- * @throws HEKAFS_NO_SPACE, or the system's error
+ * Saves the index on the brick's disk. An earlier saved index that was not restored yet is kept: nothing has been
+ * written to the brick since, and a self-heal daemon may have dropped entries.
+ * @param brick The brick directory.
+ * @param clientName The leaving server's client translator name: `cfs-<uuid>`.
+ * @throws HekafsError HEKAFS_NO_SPACE, or the system error.
  */
 export const saveIndex = async (brick: string, clientName: string): Promise<void> => {
 	const path = savedPath(brick, clientName);
@@ -58,17 +59,17 @@ export const saveIndex = async (brick: string, clientName: string): Promise<void
 	if (Object.keys(saved).length > 0) replaceFile(path, JSON.stringify(saved));
 };
 
-/** For a server that joins again: its new brick is filled as a whole. */
+/** Discards the saved index for a server that rejoins, since its new brick is healed in full. */
 export const dropSavedIndex = async (brick: string, clientName: string): Promise<void> =>
 	rm(savedPath(brick, clientName), {force: true});
 
-/** Well below the 65,000 names that ext4 allows a file. */
+/** Well below ext4's limit of 65,000 links per file. */
 const LINKS_MAX = 10_000;
 
 /**
- * Restores what `saveIndex` has saved for that server, if anything. The brick must not be running: it remembers what its index holds. Safe
- * to run again. Self-heal daemons remove the entries that need no heal.
- * @throws the system's error; the brick must not start then, since the server would never be healed
+ * Restores the index saved for a server, if any. Idempotent. The brick must be stopped, because it caches its index.
+ * Self-heal daemons later remove entries that need no heal.
+ * @throws The system error. The brick must not be started then, or the server would never be healed.
  */
 export const restoreIndex = async (brick: string, clientName: string): Promise<void> => {
 	const saved = await readSaved(savedPath(brick, clientName));
@@ -76,7 +77,7 @@ export const restoreIndex = async (brick: string, clientName: string): Promise<v
 	const index = join(brick, INDICES, 'xattrop');
 	let base = '';
 	let links = 0;
-	// The brick tells by the number of links of an entry whether anything is pending (`index_fetch_link_count`).
+	// The brick uses the link count of an entry to decide whether anything is pending (`index_fetch_link_count`).
 	const list = async (entry: string | Buffer): Promise<void> => {
 		if (links++ % LINKS_MAX === 0) await writeFile((base = join(index, `xattrop-${randomUUID()}`)), '');
 		await link(base, entry).catch(allow('EEXIST'));

@@ -1,9 +1,17 @@
-/** GlusterFS' self-heal: the daemon that heals on each config server, and the program that counts and lists pending heals. */
+/** Runs GlusterFS' self-heal daemon on a config server, and counts and lists pending heals with glfsheal. */
 import {access, rm} from 'node:fs/promises';
 import {join} from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {programMissing, run} from '../subprocess/command.ts';
-import {pidFileOf, runningWith, startDaemon, stopDaemon, writePrivateFile} from './daemon.ts';
+import {
+	logRemedy,
+	pidFileOf,
+	runningWith,
+	startDaemon,
+	stopDaemon,
+	summarizeFailure,
+	writePrivateFile,
+} from './daemon.ts';
 import {findProcess, type StopOptions, type VerifiedProcess} from './process.ts';
 
 interface ShdOptions {
@@ -19,8 +27,8 @@ const SHD_NAME = 'shd';
 const SHD_CLIENT_PID = -6;
 
 /**
- * Makes sure that the self-heal daemon runs with exactly this volfile.
- * @throws HEKAFS_PROGRAM_FAILED · HEKAFS_PROGRAM_MISSING · HEKAFS_NO_SPACE · HEKAFS_TIMEOUT
+ * Ensures that the self-heal daemon runs with exactly this volfile.
+ * @throws HekafsError HEKAFS_PROGRAM_FAILED, HEKAFS_PROGRAM_MISSING, HEKAFS_NO_SPACE or HEKAFS_TIMEOUT.
  */
 export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 	const files = {runDirectory: o.runDirectory, name: SHD_NAME};
@@ -36,16 +44,21 @@ export const startShd = async (o: ShdOptions): Promise<VerifiedProcess> => {
 		timeoutMs: o.timeoutMs,
 	});
 	if (start.kind === 'started') return start.process;
-	throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'The self-heal daemon did not start', {
-		cause: new Error(start.messages.slice(0, 3).join('; ') || `exit code ${start.exitCode}`),
-		remedy: `Read the lines with " E " at the end of ${o.logFile}.`,
+	throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'the self-heal daemon did not start', {
+		cause: new Error(summarizeFailure(start.exitCode, start.messages)),
+		remedy: logRemedy(o.logFile),
 	});
 };
 
+/** Whether the self-heal daemon is running. */
 export const isShdRunning = async (runDirectory: string): Promise<boolean> =>
 	(await findProcess(pidFileOf({runDirectory, name: SHD_NAME}))) !== undefined;
 
-/** @returns whether one ran. @throws HEKAFS_TIMEOUT when it does not end */
+/**
+ * Stops the self-heal daemon.
+ * @returns Whether it was running.
+ * @throws HekafsError HEKAFS_TIMEOUT if it does not exit.
+ */
 export const stopShd = async (runDirectory: string, options?: StopOptions): Promise<boolean> =>
 	stopDaemon({runDirectory, name: SHD_NAME}, options);
 
@@ -53,14 +66,14 @@ interface BrickHeals {
 	/** `<remote-host>:<remote-subvolume>`; the bricks are in the volfile's order. */
 	readonly name: string;
 	readonly connected: boolean;
-	/** Entries for which this brick blames others, without those in split brain; null when it is not connected. */
+	/** Entries for which this brick blames others, excluding split brain; null if the brick is not connected. */
 	readonly pending: number | null;
 	readonly splitBrain: number | null;
 }
 
 interface HealCounts {
 	readonly bricks: readonly BrickHeals[];
-	/** The largest count of a brick, since each good brick lists the same entry. Null when no brick is connected. */
+	/** The maximum over all bricks, since every source brick lists the same entry; null if no brick is connected. */
 	readonly pending: number | null;
 	readonly splitBrain: number | null;
 }
@@ -68,16 +81,17 @@ interface HealCounts {
 interface HealCountOptions {
 	/** Text of the client volfile. */
 	readonly volfile: string;
-	/** For a copy of the volfile while the program runs. */
+	/** Holds the volfile while glfsheal runs. */
 	readonly tmpDirectory: string;
 	readonly timeoutMs?: number;
 	readonly signal?: AbortSignal;
 }
 
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** Only names its log file, /var/log/glusterfs/glfsheal-hekafs.log. */
+/** The volume name passed to glfsheal, which only determines the name of its log file. */
 const LOG_NAME = 'hekafs';
-/** Directories in which distributions install it, besides the one that `glusterfs --print-libexecdir` prints. */
+const GLFSHEAL_LOG = `/var/log/glusterfs/glfsheal-${LOG_NAME}.log`;
+/** Where distributions install glfsheal, besides the directory from `glusterfs --print-libexecdir`. */
 const DIRECTORIES = ['/usr/libexec/glusterfs', '/usr/lib/glusterfs', '/usr/local/libexec/glusterfs'];
 
 const countIn = (section: string, label: string): number | null => {
@@ -99,7 +113,7 @@ const parseBrick = (section: string): BrickHeals => {
 const largest = (counts: ReadonlyArray<number | null>): number | null =>
 	counts.reduce((a, b) => (a === null ? b : b === null ? a : Math.max(a, b)), null);
 
-/** @param text output of `glfsheal … info-summary`. @returns undefined when it names no brick */
+/** Parses the output of `glfsheal NAME info-summary`. Returns undefined if it lists no brick. */
 export const parseHealSummary = (text: string): HealCounts | undefined => {
 	const bricks = text
 		.split(/^(?=Brick )/m)
@@ -114,7 +128,7 @@ export const parseHealSummary = (text: string): HealCounts | undefined => {
 };
 
 const findGlfsheal = async (): Promise<string> => {
-	// Why nohup: see daemon.ts.
+	// See daemon.ts for why this uses nohup.
 	const said = await run('nohup', ['glusterfs', '--print-libexecdir'], {timeoutMs: DEFAULT_TIMEOUT_MS});
 	for (const directory of [said.stdout.trim(), ...DIRECTORIES]) {
 		const path = join(directory, 'glfsheal');
@@ -134,9 +148,8 @@ let glfsheal: string | undefined;
 let runs = 0;
 
 /**
- * Runs glfsheal on all bricks of a set.
- * @param what undefined: the list of entries
- * @returns its output
+ * Runs glfsheal on all bricks of a set and returns its output.
+ * @param subcommand undefined lists the entries.
  */
 const runGlfsheal = async (
 	o: HealCountOptions,
@@ -154,24 +167,26 @@ const runGlfsheal = async (
 			encoding: 'latin1',
 		});
 		if (result.exitCode === 0 && isAnswer(result.stdout)) return result.stdout;
-		const said = `${result.stdout}${result.stderr}`.trim().slice(0, 300);
-		const cause = new Error(said || `exit code ${result.exitCode}`);
-		// When no brick can be reached, or too few for a quorum, it blames the volfile.
-		if (/Not able to fetch volfile|Not able to initialize volume|not connected/i.test(said))
-			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'Heals can not be counted: no quorum of bricks', {
-				cause,
-				remedy: 'Bring the config servers back that are down.',
+		const output = `${result.stdout}${result.stderr}`;
+		// Without a quorum of bricks, glfsheal misleadingly complains about the volfile.
+		if (/Not able to fetch volfile|Not able to initialize volume|not connected/i.test(output))
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'cannot count pending heals: no quorum of bricks', {
+				remedy: 'Bring back the config servers that are down.',
 			});
-		throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'glfsheal failed', {cause});
+		throw new HekafsError('HEKAFS_PROGRAM_FAILED', 'glfsheal failed', {
+			cause: new Error(summarizeFailure(result.exitCode, [output])),
+			remedy: logRemedy(GLFSHEAL_LOG),
+		});
 	} finally {
 		await rm(volfilePath, {force: true});
 	}
 };
 
 /**
- * Asks all bricks of a set how many entries wait for a heal or are in split brain. Uses glfsheal, which needs no glusterd and takes some
- * 0.1 s.
- * @throws HEKAFS_PROGRAM_MISSING · HEKAFS_TIMEOUT · HEKAFS_PEER_UNREACHABLE when no brick answers · HEKAFS_PROGRAM_FAILED
+ * Counts the entries that are pending heal or in split brain on all bricks of a set. Uses glfsheal, which needs no
+ * glusterd and takes about 0.1 s.
+ * @throws HekafsError HEKAFS_PEER_UNREACHABLE without a quorum of bricks; HEKAFS_PROGRAM_MISSING,
+ *   HEKAFS_PROGRAM_FAILED or HEKAFS_TIMEOUT.
  */
 export const countHeals = async (o: HealCountOptions): Promise<HealCounts> => {
 	const text = await runGlfsheal(o, 'info-summary', stdout => parseHealSummary(stdout) !== undefined);
@@ -179,9 +194,9 @@ export const countHeals = async (o: HealCountOptions): Promise<HealCounts> => {
 };
 
 /**
- * The paths that `glfsheal` lists, from the root, without a leading slash, each once. Files that no longer have a name (`<gfid:…>`) are
- * left out. A name with a line feed looks like two lines, so it is not found.
- * @param text its output, bytes in latin1
+ * Extracts the distinct paths from glfsheal's list, without the leading slash. Files that have no name (`<gfid:...>`)
+ * are omitted. A name that contains a newline is split into two lines and therefore missed.
+ * @param text glfsheal's output, decoded as Latin-1.
  */
 export const parseHealList = (text: string): readonly string[] => {
 	const paths = text
@@ -192,6 +207,9 @@ export const parseHealList = (text: string): readonly string[] => {
 	return [...new Set(paths)];
 };
 
-/** Lists the entries that wait for a heal on any brick of a set, as `parseHealList` does. Throws as `countHeals` does. */
+/**
+ * Lists the paths that are pending heal on any brick of a set, in the format of `parseHealList`.
+ * @throws As `countHeals`.
+ */
 export const listHeals = async (o: HealCountOptions): Promise<readonly string[]> =>
 	parseHealList(await runGlfsheal(o, undefined, stdout => /^Brick /m.test(stdout)));

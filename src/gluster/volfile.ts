@@ -1,4 +1,4 @@
-/** GlusterFS volfiles: their syntax, the brick's volfile, and those of all clients of the bricks. Pure. */
+/** Generates the GlusterFS volfiles for the brick and for all its clients. Pure. */
 import {isIPv6} from 'node:net';
 import {HekafsError} from '../errors.ts';
 import {type TlsFiles} from '../keys/key-store.ts';
@@ -7,12 +7,12 @@ import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet, setIdOf} from '../membership/server-set.ts';
 
 /**
- * Name of a server's client translator, and so of its changelog xattr `trusted.afr.cfs-<uuid>`. It stays the same when other servers join
- * or leave.
+ * Returns the name of a server's client translator, which also names its changelog xattr, `trusted.afr.cfs-<uuid>`.
+ * The name is stable when other servers join or leave.
  */
 export const clientName = (uuid: NodeUuid): string => `${CLIENT_PREFIX}${uuid}`;
 const CLIENT_PREFIX = 'cfs-';
-/** The name that a brick exports in a set. A client of another set asks for another name and gets ENOTCONN: the fence. */
+/** Returns the name that a set's bricks export. This is the fence: a client of another set gets ENOTCONN. */
 export const exportName = (set: ServerSet): string => `conf-${setIdOf(set)}`;
 /** The replicate translator; its state is in `.meta/graphs/active/afr/private`. */
 const REPLICATE_NAME = 'afr';
@@ -27,19 +27,24 @@ interface Translator {
 	readonly subvolumes: readonly string[];
 }
 
-/** A word for GlusterFS' lexer, without quotes, comments, backquotes and braces, which have a meaning there. */
+/** A token for GlusterFS' lexer. Excludes quotes, comment signs, backquotes and braces, which are special there. */
 const WORD = /^[A-Za-z0-9_.,:/@%+=*-]+$/;
 
 /**
- * The text of one word. The volfile grammar can't escape a quote or a newline, so anything but a plain word is refused.
- * @throws HekafsError HEKAFS_STATE_INVALID
+ * Returns a value as one volfile token. The grammar cannot escape quotes or newlines, so anything else is rejected.
+ * @param label Names the value in the error message.
+ * @throws HekafsError HEKAFS_STATE_INVALID.
  */
 export const word = (what: string, value: string | number): string => {
 	const text = String(value);
 	if (WORD.test(text)) return text;
-	throw new HekafsError('HEKAFS_STATE_INVALID', `${what} can't stand in a volfile: ${JSON.stringify(text)}`, {
-		remedy: 'Use only letters, digits and . _ - / : in paths and addresses; no blanks.',
-	});
+	throw new HekafsError(
+		'HEKAFS_STATE_INVALID',
+		`${what} is not valid in a volfile: ${JSON.stringify(text)}`,
+		{
+			remedy: 'Use only letters, digits and . _ - / : in paths and addresses, and no spaces.',
+		},
+	);
 };
 
 const translatorText = ({name, type, options, subvolumes}: Translator): string => {
@@ -56,19 +61,22 @@ const translatorText = ({name, type, options, subvolumes}: Translator): string =
 	return lines.join('\n');
 };
 
-/** The text of a whole graph. @throws HekafsError HEKAFS_STATE_INVALID on a value that isn't one word */
+/**
+ * Formats a translator graph as a volfile.
+ * @throws HekafsError HEKAFS_STATE_INVALID if a value is not a single token.
+ */
 export const formatVolfile = (translators: readonly Translator[]): string =>
 	`${translators.map(translatorText).join('\n\n')}\n`;
 
-/** When sent data or a probe is not acknowledged for this long, the connection ends. */
+/** The connection is closed if data or a keepalive probe is not acknowledged for this long. */
 const UNACKNOWLEDGED_S = 3;
 const PROBE_INTERVAL_S = 1;
 
 /**
- * A host that is cut off or without power acknowledges nothing. The kernel (tcp(7): TCP_USER_TIMEOUT, TCP_KEEPIDLE) then ends the
- * connection after 3 s, as if it had been reset. A host under load still acknowledges, however slow its processes are. Without these
- * options GlusterFS' ping timer needs one to two time-outs, and a brick keeps the locks of a lost node for 42 s (observed). Names:
- * GlusterFS 10, `rpc-transport/socket`.
+ * Makes the kernel drop the connection to a partitioned or powered-off host after 3 s (tcp(7): TCP_USER_TIMEOUT,
+ * TCP_KEEPIDLE). An overloaded host still acknowledges, however slow its processes are. Without these options,
+ * GlusterFS' ping timer needs one to two timeouts, and a brick holds the locks of a lost node for 42 s (observed).
+ * Option names are from `rpc-transport/socket` in GlusterFS 10.
  */
 const TRANSPORT_OPTIONS: Translator['options'] = {
 	'transport.tcp-user-timeout': UNACKNOWLEDGED_S,
@@ -77,7 +85,7 @@ const TRANSPORT_OPTIONS: Translator['options'] = {
 	'transport.socket.keepalive-count': UNACKNOWLEDGED_S / PROBE_INTERVAL_S,
 };
 
-/** @param trusted the file with the certificates that the other end may present; they are self-signed, so each is its own authority */
+/** @param trusted File with the certificates that the peer may present. Each is self-signed and acts as its own CA. */
 const transportOptions = ({identity}: TlsFiles, trusted: string): Translator['options'] => ({
 	...TRANSPORT_OPTIONS,
 	'transport.socket.ssl-enabled': 'on',
@@ -86,26 +94,24 @@ const transportOptions = ({identity}: TlsFiles, trusted: string): Translator['op
 	'transport.socket.ssl-ca-list': trusted,
 });
 
-/** How often posix checks that its disk still takes writes; if not, it stops the brick (GlusterFS' default). */
+/** How often storage/posix checks that its disk is writable, and stops the brick if not (GlusterFS' default). */
 const HEALTH_CHECK_INTERVAL_S = 30;
 
 /**
- * Requests of self-heal daemons have the least priority and, by default, one thread. With GlusterFS 10.3 that made healing slow and kept
- * all processors busy (observed), so they may use all threads. (ADR-0052)
+ * Requests from self-heal daemons have the lowest priority and get one thread by default. With GlusterFS 10.3 that
+ * made healing slow and saturated all CPUs (observed), so they may use all threads (ADR-0052).
  */
 const IO_THREADS = {'thread-count': 16, 'least-prio-threads': 16};
 
-/**
- * After this time GlusterFS begins a new file for the records of changes, and hekafsd removes old ones (src/gluster/brick-directory.ts).
- */
+/** How often features/changelog starts a new file. hekafsd removes the old ones (src/gluster/brick-directory.ts). */
 const RECORDS_KEPT_S = 3600;
 
 export interface BrickVolfileOptions {
 	readonly set: ServerSet;
 	readonly self: NodeUuid;
 	/**
-	 * Absolute path. The directory carries the filesystem's id as `trusted.glusterfs.volume-id`, so that a foreign or unmounted one is
-	 * refused.
+	 * Absolute path. The directory stores the filesystem ID in `trusted.glusterfs.volume-id`, so a foreign or unmounted
+	 * brick is rejected.
 	 */
 	readonly brickDirectory: string;
 	readonly port: number;
@@ -117,20 +123,20 @@ export interface BrickVolfileOptions {
 const problemOf = (options: BrickVolfileOptions): string | undefined => {
 	const {brickDirectory, port, bindAddress} = options;
 	if (!brickDirectory.startsWith('/')) return `not an absolute path: ${JSON.stringify(brickDirectory)}`;
-	if (!isPort(port)) return `not a port: ${port}`;
+	if (!isPort(port)) return `invalid port: ${port}`;
 	if (bindAddress !== undefined && !isAddress(bindAddress))
-		return `not an address: ${JSON.stringify(bindAddress)}`;
+		return `invalid address: ${JSON.stringify(bindAddress)}`;
 	return undefined;
 };
 
 /**
- * Text of the brick's volfile.
- * @throws HekafsError HEKAFS_STATE_INVALID when a value can't stand in a volfile, above all a path with blanks
+ * Generates the brick's volfile.
+ * @throws HekafsError HEKAFS_STATE_INVALID if a value is not valid in a volfile, typically a path with spaces.
  */
 export const brickVolfile = (options: BrickVolfileOptions): string => {
 	const problem = problemOf(options);
 	if (problem !== undefined)
-		throw new HekafsError('HEKAFS_STATE_INVALID', `can't make the brick's volfile: ${problem}`);
+		throw new HekafsError('HEKAFS_STATE_INVALID', `cannot generate the brick's volfile: ${problem}`);
 	const {set, brickDirectory, port, bindAddress} = options;
 	const exported = exportName(set);
 	const translators: readonly Translator[] = [
@@ -145,8 +151,8 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			},
 			subvolumes: [],
 		},
-		// Writes a record of each change before the change is answered. With it the disk's filesystem writes everything that came before
-		// (ADR-0069).
+		// Writes a record before each change is acknowledged, which makes the underlying filesystem commit all earlier
+		// changes too (ADR-0069).
 		{
 			name: 'durable',
 			type: 'features/changelog',
@@ -159,12 +165,13 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 			},
 			subvolumes: ['posix'],
 		},
-		// Right above the translators that may wait for the disk. Translators that work in memory, such as locks, stay in one thread
-		// (ADR-0066).
+		// Directly above the translators that can block on the disk. In-memory translators such as locks need no thread
+		// switch (ADR-0066).
 		{name: 'iot', type: 'performance/io-threads', options: IO_THREADS, subvolumes: ['durable']},
 		{name: 'acl', type: 'features/access-control', options: {}, subvolumes: ['iot']},
 		{name: 'locks', type: 'features/locks', options: {}, subvolumes: ['acl']},
-		// Serialises lookups and changes of the same name, so that the brick's table of names stays right (ADR-0051). Off by default.
+		// Serializes lookups and changes of the same name, to keep the brick's dentry table consistent (ADR-0051). Off by
+		// default.
 		{name: 'sdfs', type: 'features/sdfs', options: {'pass-through': 'off'}, subvolumes: ['locks']},
 		{
 			name: 'index',
@@ -186,7 +193,7 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 				...(bindAddress === undefined ? {} : {'transport.socket.bind-address': bindAddress}),
 				'transport.socket.listen-port': port,
 				...transportOptions(options.tls, options.tls.members),
-				// The client's certificate decides, not its address.
+				// Clients are authorized by certificate, not by address.
 				[`auth.addr.${exported}.allow`]: '*',
 				'auth-path': exported,
 			},
@@ -197,32 +204,30 @@ export const brickVolfile = (options: BrickVolfileOptions): string => {
 };
 
 /**
- * A server whose process gives no sign of life for this long counts as down. The first write blocks for one to two times as long (observed:
- * 7 to 10 s with 5), since the timer begins anew when anything was sent meanwhile (GlusterFS' `rpc-clnt-ping`). That is less than the
- * deadline of an operation. This is for a process that stands still; a lost host is noticed sooner (`TRANSPORT_OPTIONS`).
+ * A server whose process does not respond for this long counts as down. The first write blocks for one to two times as
+ * long (observed: 7 to 10 s with 5), because sending anything restarts the timer (GlusterFS' `rpc-clnt-ping`). That is
+ * still within an operation's deadline. This covers a stalled process; `TRANSPORT_OPTIONS` detects a lost host sooner.
  */
 const PING_TIMEOUT_S = 4;
 /** A call that a connected server doesn't answer fails after this time. */
 const FRAME_TIMEOUT_S = 60;
-/** How often the self-heal daemon looks at its index; GlusterFS refuses less than 5. */
+/** How often the self-heal daemon scans its index; GlusterFS rejects less than 5. */
 const HEAL_INTERVAL_S = 5;
 const HEAL_THREADS = 4;
 
-/** Options of the volfiles for the clients of the bricks: the mount, the self-heal daemon, and the look at one brick alone. */
+/** Options for all client volfiles: the mount, the self-heal daemon, glfsheal and single-brick mounts. */
 interface ClientVolfileOptions {
 	readonly set: ServerSet;
-	/** The address of a server, if not its `address`: a server reaches its own brick at 127.0.0.1. */
+	/** Overrides a server's `address`. A server reaches its own brick at 127.0.0.1. */
 	readonly addressOf?: ((server: Server) => string) | undefined;
 	readonly pingTimeoutS?: number | undefined;
 	/**
-	 * Leaves the other servers out. Only for counting heals: a server that does not answer at all holds glfsheal up for 10 s, since AFR
-	 * waits for every child. Never for a mount through which files are written.
+	 * Restricts the graph to these servers. Only for counting heals, where an unresponsive server delays glfsheal by 10
+	 * s because AFR waits for every child. Never use it for a writable mount.
 	 */
 	readonly only?: ReadonlySet<NodeUuid> | undefined;
-	/** The set whose name the bricks export, if not `set`: for heals among the servers of an old set behind the fence. */
+	/** The set whose name the bricks export, if not `set`. Used to heal the servers of an old set after the fence. */
 	readonly under?: ServerSet | undefined;
-	/** Adds open-behind, quick-read and md-cache: faster random stats, no other gain. Off by default. */
-	readonly performance?: boolean | undefined;
 	readonly tls: TlsFiles;
 }
 
@@ -234,7 +239,7 @@ const client = (
 	if (!isAddress(address))
 		throw new HekafsError(
 			'HEKAFS_STATE_INVALID',
-			`the address of server ${server.uuid} can't stand in a volfile: ${JSON.stringify(address)}`,
+			`the address of server ${server.uuid} is not valid in a volfile: ${JSON.stringify(address)}`,
 		);
 	return {
 		name: clientName(server.uuid),
@@ -245,20 +250,20 @@ const client = (
 			'remote-host': address,
 			'remote-port': server.port,
 			'remote-subvolume': exportName(under),
-			// Only this server's key is accepted. AFR would otherwise blame the wrong replica when two addresses are mixed up.
+			// Accept only this server's key. Otherwise AFR would blame the wrong replica if two addresses were swapped.
 			...transportOptions(tls, tls.memberFile(server.uuid)),
 			'ping-timeout': pingTimeoutS,
 			'frame-timeout': FRAME_TIMEOUT_S,
 			'send-gids': 'true',
-			// The overlay appends with O_DIRECT, so that the kernel does not divide an append. The bricks would take the flag to promise
-			// aligned buffers.
+			// The overlay appends with O_DIRECT, so that the kernel does not split an append. Bricks would assume aligned
+			// buffers if they saw the flag.
 			'filter-O_DIRECT': 'on',
 		},
 		subvolumes: [],
 	};
 };
 
-/** AFR above one client for each server; its changelogs have the same names for all clients. */
+/** Builds AFR on top of one client translator per server. Changelog names are the same in all client graphs. */
 const replicated = (options: ClientVolfileOptions, more: Translator['options']): readonly Translator[] => {
 	const {set, only} = options;
 	const servers = set.servers.filter(server => only?.has(server.uuid) ?? true);
@@ -282,41 +287,32 @@ const replicated = (options: ClientVolfileOptions, more: Translator['options']):
 	];
 };
 
-const PERFORMANCE: ReadonlyArray<readonly [string, string]> = [
-	['open-behind', 'performance/open-behind'],
-	['quick-read', 'performance/quick-read'],
-	['md-cache', 'performance/md-cache'],
-];
-
 /**
- * With a quorum AFR takes most cases of split brain for none, heals them from the largest file or the first server, and so loses the other
- * version (`afr_selfheal_post_op_failure_accounting`, observed). So self-heal daemons get no quorum, and mounts, which have one, heal only
- * names. The rest is repaired by hekafsd, which knows the versions and keeps the losing one (P7, ADR-0043).
+ * With quorum enabled, AFR overlooks most split brains: it heals from the largest file or the first server and loses
+ * the other version (`afr_selfheal_post_op_failure_accounting`, observed). So self-heal daemons run without quorum,
+ * and mounts, which need it, heal only entries. hekafsd repairs the rest, since it knows the versions and quarantines
+ * the loser (P7, ADR-0043).
  */
 const WRITING = {'quorum-type': 'auto', 'data-self-heal': 'off', 'metadata-self-heal': 'off'};
 const HEALING = {'quorum-type': 'none', 'data-self-heal': 'on', 'metadata-self-heal': 'on'};
 const COUNTING = {...HEALING, 'data-self-heal': 'off', 'metadata-self-heal': 'off', 'entry-self-heal': 'off'};
 
 /**
- * Text of the volfile with which the filesystem is mounted.
- * @throws HekafsError HEKAFS_STATE_INVALID when a value can't stand in a volfile
+ * Generates the volfile for mounting the filesystem.
+ * @throws HekafsError HEKAFS_STATE_INVALID if a value is not valid in a volfile.
  */
-export const clientVolfile = (options: ClientVolfileOptions): string => {
-	const graph: Translator[] = [
+export const clientVolfile = (options: ClientVolfileOptions): string =>
+	formatVolfile([
 		...replicated(options, WRITING),
-		// There is nothing to distribute. But only this translator has the bricks record the renaming of files, and what is recorded is on
-		// their disks when it is answered (ADR-0069).
+		// There is nothing to distribute, but only this translator makes the bricks record file renames in their changelog,
+		// and only recorded changes are on disk when they are acknowledged (ADR-0069).
 		{name: 'distribute', type: 'cluster/distribute', options: {}, subvolumes: [REPLICATE_NAME]},
 		{name: 'utime', type: 'features/utime', options: {noatime: 'on'}, subvolumes: ['distribute']},
-	];
-	for (const [name, type] of options.performance === true ? PERFORMANCE : [])
-		graph.push({name, type, options: {}, subvolumes: [graph.at(-1)!.name]});
-	graph.push({name: 'top', type: 'debug/io-stats', options: {}, subvolumes: [graph.at(-1)!.name]});
-	return formatVolfile(graph);
-};
+		{name: 'top', type: 'debug/io-stats', options: {}, subvolumes: ['utime']},
+	]);
 
-/** Text of the volfile of a config server's self-heal daemon. Throws as `clientVolfile` does. */
-export const shdVolfile = (options: Omit<ClientVolfileOptions, 'performance'>): string =>
+/** Generates the volfile for a config server's self-heal daemon. Throws like `clientVolfile`. */
+export const shdVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile(
 		replicated(options, {
 			...HEALING,
@@ -328,13 +324,13 @@ export const shdVolfile = (options: Omit<ClientVolfileOptions, 'performance'>): 
 		}),
 	);
 
-/** Text of the volfile with which glfsheal counts and lists pending heals. Throws as `clientVolfile` does. */
-export const countingVolfile = (options: Omit<ClientVolfileOptions, 'performance'>): string =>
+/** Generates the volfile with which glfsheal counts and lists pending heals. Throws like `clientVolfile`. */
+export const countingVolfile = (options: ClientVolfileOptions): string =>
 	formatVolfile(replicated(options, COUNTING));
 
 /**
- * Text of a volfile that shows the brick of one server alone, with its changelogs: to look at copies in split brain, and to remove one.
- * Throws as `clientVolfile` does.
+ * Generates a volfile that exposes one server's brick with its changelogs, to inspect and remove replicas in split
+ * brain. Throws like `clientVolfile`.
  */
-export const singleVolfile = (options: Omit<ClientVolfileOptions, 'performance'>, server: Server): string =>
+export const singleVolfile = (options: ClientVolfileOptions, server: Server): string =>
 	formatVolfile([client(options, server)]);

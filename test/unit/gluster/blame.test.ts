@@ -1,7 +1,7 @@
 import test from 'ava';
 import {isMarkValue} from '../../../src/gluster/blame.ts';
 
-test('the mark sets all three counters; older blame of a directory does not', t => {
+test('recognizes the add-brick mark by all three counters being set', t => {
 	t.true(isMarkValue(Buffer.from('000000010000000100000001', 'hex')));
 	t.true(isMarkValue(Buffer.from('000000020000000100010000', 'hex')));
 	for (const hex of [

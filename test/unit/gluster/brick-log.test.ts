@@ -12,7 +12,7 @@ const OTHER = '10af826c-176b-4d35-9883-217e9115066b';
 const lineOn = (gfid: string): string =>
 	`[2026-12-26 06:08:53.612234 +0000] E [MSGID: 115005] [server-resolve.c:314:resolve_entry_simple] 0-server: ${gfid}: parent type not directory (3) [Operation not permitted]\n`;
 
-/** A brick with one directory, and its log, which has been looked at once. */
+/** Creates a brick with one directory, and a log that has been read once. */
 const followed = async (t: ExecutionContext, before = '') => {
 	const brick = await mkdtemp(join(tmpdir(), 'hekafs-brick-log-'));
 	t.teardown(async () => rm(brick, {recursive: true}));
@@ -26,21 +26,21 @@ const followed = async (t: ExecutionContext, before = '') => {
 	return {file, handle, log, look};
 };
 
-test('a new line counts once; one from before the first look does not', async t => {
+test('reports a new line once and ignores lines from before the first read', async t => {
 	const {file, look} = await followed(t, lineOn(GFID));
 	await appendFile(file, lineOn(GFID));
 	t.is(await look(), GFID);
 	t.is(await look(), undefined);
 });
 
-test('the last lines of a brick that was stopped do not count', async t => {
+test('ignores the last lines of a stopped brick', async t => {
 	const {file, log, look} = await followed(t);
 	await appendFile(file, lineOn(GFID));
 	log.skip();
 	t.is(await look(), undefined);
 });
 
-test('a log that was emptied is read from its start, and a missing one is no error', async t => {
+test('reads a truncated log from the start and tolerates a missing one', async t => {
 	const {file, look} = await followed(t, lineOn(OTHER).repeat(3));
 	await writeFile(file, lineOn(GFID));
 	t.is(await look(), GFID);
@@ -48,7 +48,7 @@ test('a log that was emptied is read from its start, and a missing one is no err
 	t.is(await look(), undefined);
 });
 
-test('a line counts only when the disk has a directory under that gfid', async t => {
+test('reports a gfid only if it is a directory on disk', async t => {
 	const {file, handle, look} = await followed(t);
 	await link(handle, `${handle}.second`);
 	await appendFile(file, lineOn(OTHER) + lineOn(GFID));

@@ -2,6 +2,7 @@ import {mkdir, mkdtemp, rm} from 'node:fs/promises';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
+import {describeError} from '../../../src/errors.ts';
 import {brickFailure, startBrick} from '../../../src/gluster/brick.ts';
 import {runHere, runThrough} from '../../../src/subprocess/command.ts';
 
@@ -9,7 +10,7 @@ const BRICK = {directory: '/srv/brick', port: 24_100, logFile: '/var/log/hekafs/
 
 // As GlusterFS 10.3 writes them.
 const CASES = [
-	['binding to  failed: Address already in use', 'HEKAFS_PORT_IN_USE', /Port 24100/],
+	['binding to  failed: Address already in use', 'HEKAFS_PORT_IN_USE', /port 24100/],
 	['mkdir failed [No space left on device]', 'HEKAFS_NO_SPACE', /\/srv\/brick/],
 	[
 		'mismatching volume-id (x) received. already is a part of volume y ',
@@ -23,27 +24,33 @@ const CASES = [
 		'HEKAFS_BRICK_LOST',
 		/does not exist, or is not a brick/,
 	],
-	['Extended attribute not supported, exiting.', 'HEKAFS_BRICK_FAILED', /no trusted xattrs/],
-	['binding to  failed: Cannot assign requested address', 'HEKAFS_BRICK_FAILED', /not one of this machine/],
+	['Extended attribute not supported, exiting.', 'HEKAFS_BRICK_FAILED', /does not support trusted xattrs/],
+	[
+		'binding to  failed: Cannot assign requested address',
+		'HEKAFS_BRICK_FAILED',
+		/does not belong to this machine/,
+	],
 	['something else', 'HEKAFS_BRICK_FAILED', /did not start/],
 ] as const;
 
 for (const [message, code, expected] of CASES)
-	test(`a start fails with: ${message}`, t => {
+	test(`explains a failed start and names the log without quoting it: ${message}`, t => {
 		const error = brickFailure(BRICK, 1, ['Initialization of volume failed.', message]);
 		t.is(error.code, code);
 		t.regex(error.message, expected);
 		t.truthy(error.remedy);
-		t.regex((error.cause as Error).message, /Initialization/);
+		const text = describeError(error);
+		t.true(text.includes(BRICK.logFile));
+		t.false(text.includes('Initialization') || text.includes(message));
 	});
 
-test('without a message the exit code is the cause, and the log is named', t => {
+test('reports the exit code and names the log if nothing was logged', t => {
 	const error = brickFailure(BRICK, 255, []);
 	t.regex((error.cause as Error).message, /exit code 255/);
 	t.regex(error.remedy ?? '', /brick\.log/);
 });
 
-test('a brick directory that is missing is left to glusterfsd, whose error says what is wrong', async t => {
+test('leaves a missing brick directory for glusterfsd to report', async t => {
 	const top = await mkdtemp(join(tmpdir(), 'hekafs-brick-'));
 	runThrough(async () => Promise.resolve({exitCode: 255, stdout: '', stderr: 'no'}));
 	t.teardown(async () => {

@@ -15,7 +15,7 @@ const OPTIONS: ClientMountOptions = {
 	logFile: '/var/log/hekafs/gen-1.log',
 };
 
-test('the mount point stands last, cache times have defaults, and names are not kept', t => {
+test('puts the mount point last and uses the default cache timeouts', t => {
 	const args = clientArguments(OPTIONS);
 	t.is(args.at(-1), '/run/hekafs/gen/1');
 	t.true(args.includes('--attribute-timeout=0.2'));
@@ -23,12 +23,12 @@ test('the mount point stands last, cache times have defaults, and names are not 
 	t.false(args.some(arg => arg.startsWith('--client-pid')));
 });
 
-test('the client keeps the inodes of the largest tree that was measured', t => {
+test('sizes the inode table for the largest benchmarked tree', t => {
 	const limit = clientArguments(OPTIONS).find(arg => arg.startsWith('--lru-limit='));
 	t.true(Number(limit?.split('=')[1]) > 2 * 100_000);
 });
 
-test('options are passed on', t => {
+test('passes options through to the client', t => {
 	const args = clientArguments({...OPTIONS, attributeTimeoutS: 0, entryTimeoutS: 0.5, clientPid: -12});
 	t.true(args.includes('--attribute-timeout=0'));
 	t.true(args.includes('--entry-timeout=0.5'));
@@ -55,7 +55,7 @@ quorum-type = auto
 up = 1
 `;
 
-test('.meta: reads which bricks are up and what they are called', t => {
+test('.meta: parses the state and changelog name of each brick', t => {
 	t.deepEqual(parseReplicateState(TEXT), {
 		childCount: 2,
 		up: [true, false],
@@ -65,7 +65,7 @@ test('.meta: reads which bricks are up and what they are called', t => {
 	});
 });
 
-test('.meta: a text that does not describe each child is none', t => {
+test('.meta: rejects text that does not describe every child', t => {
 	t.is(parseReplicateState(''), undefined);
 	t.is(parseReplicateState(TEXT.replace('child_count = 2', 'child_count = 3')), undefined);
 	t.is(parseReplicateState(TEXT.replace('child_count = 2', 'child_count = 0')), undefined);
@@ -74,18 +74,18 @@ test('.meta: a text that does not describe each child is none', t => {
 	t.is(parseReplicateState(TEXT.slice(0, 60)), undefined);
 });
 
-test('.meta: without quorum or an unknown state it is not called up', t => {
+test('.meta: treats a missing or unknown value as down', t => {
 	t.false(parseReplicateState(TEXT.replace('\nup = 1', '\nup = 0'))?.hasQuorum);
 	t.false(parseReplicateState(TEXT.replace('\nup = 1', ''))?.hasQuorum);
 	t.deepEqual(parseReplicateState(TEXT.replace('child_up[0] = 1', 'child_up[0] = yes'))?.up, [false, false]);
 });
 
-test('.meta: no text makes the parser throw', t => {
+test('.meta: never throws on arbitrary text', t => {
 	fc.assert(fc.property(fc.string(), text => parseReplicateState(text) === undefined));
 	t.pass();
 });
 
-test('.meta: the count of pending heals ends in a NUL', t => {
+test('.meta: parses the NUL-terminated count of pending heals', t => {
 	t.is(parsePendingCount(Buffer.from('0\0')), 0);
 	t.is(parsePendingCount(Buffer.from('1051\0')), 1051);
 	t.is(parsePendingCount(Buffer.from('4')), 4);

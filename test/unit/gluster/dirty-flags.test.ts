@@ -1,4 +1,4 @@
-/** What changes that were cut off leave in a brick, as far as it needs no GlusterFS and no root. */
+/** The cleanup after interrupted transactions, as far as it needs neither GlusterFS nor root. */
 import {existsSync} from 'node:fs';
 import {link, mkdir, mkdtemp, rm, writeFile} from 'node:fs/promises';
 import os from 'node:os';
@@ -10,7 +10,7 @@ const NAMED = '11111111-0000-4000-8000-000000000000';
 const NAMELESS = '22222222-0000-4000-8000-000000000000';
 const NOT_LISTED = '33333333-0000-4000-8000-000000000000';
 
-test('a handle to which no name belongs is removed when it is to be healed', async t => {
+test('removes an orphaned gfid handle only if it is pending heal', async t => {
 	const brick = await mkdtemp(join(os.tmpdir(), 'hekafs-brick-'));
 	t.teardown(async () => rm(brick, {recursive: true}));
 	t.is(await mendHalfMade(brick, 0), 0, 'a new brick has no index');
@@ -24,7 +24,7 @@ test('a handle to which no name belongs is removed when it is to be healed', asy
 		if (gfid !== NOT_LISTED) await writeFile(join(index, gfid), '');
 	}
 	await link(handleOf(NAMED), join(brick, 'name'));
-	t.is(await mendHalfMade(brick, 60_000), 0, 'it may be about to get its name');
+	t.is(await mendHalfMade(brick, 60_000), 0, 'the file may still be getting its name');
 	t.is(await mendHalfMade(brick, 0), 1);
 	t.deepEqual(
 		[NAMED, NAMELESS, NOT_LISTED].map(gfid => existsSync(handleOf(gfid))),

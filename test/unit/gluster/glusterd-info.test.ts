@@ -6,14 +6,14 @@ import {parseGlusterdInfo, readNodeUuid} from '../../../src/gluster/glusterd-inf
 
 const UUID = '1d649be0-baea-4cfd-93f3-1f59a5efc3bc';
 
-test('finds the UUID line, in lower case', t => {
+test('extracts the UUID in lower case', t => {
 	t.is(parseGlusterdInfo(`UUID=${UUID}\noperating-version=100000\n`), UUID);
 	t.is(parseGlusterdInfo(`operating-version=100000\nUUID=${UUID.toUpperCase()}`), UUID);
 	for (const text of ['', 'UUID=\n', `UUID=${UUID}0\n`, `xUUID=${UUID}\n`, 'UUID=1d649be0-baea\n'])
 		t.is(parseGlusterdInfo(text), undefined, text);
 });
 
-test('absent, unreadable and invalid are three things', async t => {
+test('distinguishes a missing, an unreadable and an invalid file', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-info-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	t.is(readNodeUuid(join(directory, 'nothing')), undefined);

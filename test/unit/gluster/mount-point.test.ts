@@ -14,7 +14,7 @@ const TABLE = Buffer.from(
 	].join('\n'),
 );
 
-test('reads device numbers, path, type and source', t => {
+test('parses device numbers, path, type and source', t => {
 	const [, first, second] = parseMountTable(TABLE);
 	t.like(first, {
 		id: 42,
@@ -29,12 +29,12 @@ test('reads device numbers, path, type and source', t => {
 	t.like(second, {minor: 40, type: 'fuse.glusterfs', source: 'a b'});
 });
 
-test('undoes the escapes of the kernel', t => {
+test('decodes octal escapes', t => {
 	const mount = parseMountTable(TABLE)[3];
 	t.is(mount?.mountPoint.toString(), '/mnt/with space\ttab\\back\nline#hash');
 });
 
-test('the mount seen at a path is the last one there, of exactly that path', t => {
+test('finds the topmost mount at exactly the given path', t => {
 	const table = parseMountTable(TABLE);
 	t.is(mountAt(table, '/run/hekafs/gen/2')?.type, 'tmpfs');
 	t.is(mountAt(table, '/run/hekafs/gen/1')?.minor, 39);
@@ -42,7 +42,7 @@ test('the mount seen at a path is the last one there, of exactly that path', t =
 	t.is(mountAt(table, '/run/hekafs/gen/1/'), undefined);
 });
 
-test('mounts below a directory come last first, neighbours with a longer name do not', t => {
+test('lists mounts below a directory in unmount order, without siblings that share its prefix', t => {
 	const table = parseMountTable(TABLE);
 	t.deepEqual(
 		mountsBelow(table, '/run/hekafs').map(mount => mount.id),
@@ -55,7 +55,7 @@ test('mounts below a directory come last first, neighbours with a longer name do
 	t.is(mountsBelow(table, '/').length, 6);
 });
 
-test('what lies below a mount that came later is not there', t => {
+test('ignores mounts that a later mount covers', t => {
 	const table = parseMountTable(
 		Buffer.from(
 			[
@@ -79,7 +79,7 @@ test('what lies below a mount that came later is not there', t => {
 	);
 });
 
-test('leaves out lines that have not the documented form', t => {
+test('skips malformed lines', t => {
 	for (const line of [
 		'',
 		'42 22 0:39 / /mnt rw',
@@ -90,7 +90,7 @@ test('leaves out lines that have not the documented form', t => {
 		t.deepEqual(parseMountTable(Buffer.from(`${line}\n`)), [], line);
 });
 
-test('any bytes in a path survive, and no input makes it throw', t => {
+test('preserves arbitrary bytes in paths and never throws', t => {
 	const escape = (bytes: Uint8Array): string =>
 		[...bytes]
 			.map(byte =>

@@ -13,26 +13,26 @@ import {
 } from '../../../src/gluster/process.ts';
 import {parseStartTicks} from '../../../src/posix/process-status.ts';
 
-test('a pid file holds one plausible number', t => {
+test('accepts only one plausible number in a pid file', t => {
 	t.is(parsePid('4711\n'), 4711);
 	for (const text of ['', '0', '1', '-5', '12x', '1 2', '99999999999']) t.is(parsePid(text), undefined, text);
 });
 
-test('only GlusterFS with a pid file is recognised', t => {
+test('recognizes only GlusterFS command lines with a pid file', t => {
 	t.is(pidFileOfCommandLine('/usr/sbin/glusterfsd\0-f\0v\0-p\0/run/b.pid\0'), '/run/b.pid');
 	t.is(pidFileOfCommandLine('glusterfs\0-p\0/run/c.pid\0/mnt\0'), '/run/c.pid');
 	for (const line of ['', 'vi\0-p\0/run/b.pid\0', 'glusterfs\0--volfile=x\0', 'glusterd\0-p\0/run/b.pid\0'])
 		t.is(pidFileOfCommandLine(line), undefined, line);
 });
 
-test('start time is found behind any name; what has ended has none', t => {
+test('parses the start time after any process name, and returns none for a zombie', t => {
 	const rest = Array.from({length: 49}, (_, i) => String(i + 4)).join(' ');
 	t.is(parseStartTicks(`12 (a b) c) S ${rest}`), '22');
 	t.is(parseStartTicks(`12 (x) Z ${rest}`), undefined);
 	t.is(parseStartTicks(''), undefined);
 });
 
-/** A process that looks like a glusterfs of ours: a shell under that name. */
+/** Starts a shell that passes for one of our glusterfs processes. */
 const disguised = async (
 	t: {teardown: (f: () => Promise<void>) => void},
 	{uid, way = ''}: {readonly uid?: number; readonly way?: string} = {},
@@ -54,13 +54,13 @@ const disguised = async (
 	return {directory, pidFile, pid: child.pid!};
 };
 
-test('found with and without its pid file, and not by a wrong one', async t => {
+test('finds a process with or without its pid file, but not through a stale one', async t => {
 	const {directory, pidFile, pid} = await disguised(t);
 	t.is((await findProcess(pidFile))?.pid, pid);
 	await writeFile(pidFile, `${pid}\n`);
 	t.is((await findProcess(pidFile))?.pid, pid);
 	await writeFile(join(directory, 'other.pid'), `${pid}\n`);
-	t.is(await findProcess(join(directory, 'other.pid')), undefined, 'somebody else has that number now');
+	t.is(await findProcess(join(directory, 'other.pid')), undefined, 'the pid was reused');
 	await writeFile(pidFile, `${process.pid}\n`);
 	t.is((await findProcess(pidFile))?.pid, pid);
 	t.deepEqual(
@@ -70,20 +70,20 @@ test('found with and without its pid file, and not by a wrong one', async t => {
 	t.deepEqual(await findProcessesBelow(directory.slice(0, -1)), []);
 });
 
-test('a process with another way to its file is none of ours, whatever its name', async t => {
+test('ignores a process whose pid file path is not normalized', async t => {
 	const led = await disguised(t, {way: '../../tmp/'});
 	t.deepEqual(await findProcessesBelow(led.directory), []);
 });
 
-/** Only root can start a process of another user. */
+/** Only root can start a process as another user. */
 const asRoot = process.geteuid?.() === 0 ? test : test.skip;
 
-asRoot('nor is a process of another user', async t => {
+asRoot('ignores a process of another user', async t => {
 	const other = await disguised(t, {uid: 65_534});
 	t.deepEqual(await findProcessesBelow(other.directory), []);
 });
 
-test('SIGKILL follows SIGTERM, and a later process of that number is not touched', async t => {
+test('escalates from SIGTERM to SIGKILL, and spares a process that reuses the pid', async t => {
 	const {pidFile} = await disguised(t);
 	const found = await findProcess(pidFile);
 	t.truthy(found);

@@ -25,7 +25,7 @@ Number of entries possibly healing: -
 
 `;
 
-test('nothing to heal', t => {
+test('parses a summary without pending heals', t => {
 	t.deepEqual(parseHealSummary(connected('h1:conf-a', 0, 0, 0, 0)), {
 		bricks: [{name: 'h1:conf-a', connected: true, pending: 0, splitBrain: 0}],
 		pending: 0,
@@ -33,7 +33,7 @@ test('nothing to heal', t => {
 	});
 });
 
-test('entries that are being healed are pending, those in split brain are not; a brick that is gone has no count', t => {
+test('counts running heals as pending, split brain separately, and nothing for a disconnected brick', t => {
 	t.deepEqual(
 		parseHealSummary(connected('h1:conf-a', 7, 4, 1, 2) + GONE + connected('h3:conf-a', 5, 5, 0, 0)),
 		{
@@ -48,19 +48,19 @@ test('entries that are being healed are pending, those in split brain are not; a
 	);
 });
 
-test('without a connected brick the counts are not known', t => {
+test('returns null counts if no brick is connected', t => {
 	const counts = parseHealSummary(GONE);
 	t.is(counts?.pending, null);
 	t.is(counts?.splitBrain, null);
 });
 
-test('other output is none', t => {
+test('rejects output that is not a summary', t => {
 	t.is(parseHealSummary(''), undefined);
 	t.is(parseHealSummary('x: Not able to fetch volfile from glusterd\n'), undefined);
 	t.is(parseHealSummary('Volume x does not exist\n'), undefined);
 });
 
-test('the list of what is not healed: each path once, without what GlusterFS says of it', t => {
+test('lists each unhealed path once, without its status suffix', t => {
 	const text = `Brick h1:conf-a
 / - Is in split-brain
 /data - Is in split-brain

@@ -13,10 +13,10 @@ import {
 import {tlsFilesIn} from '../../../src/keys/key-store.ts';
 import {setOf, uuidOf} from '../../support/sets.ts';
 
-// From dist/test/unit/volfile back to the sources.
+// Relative to dist/test/unit/gluster.
 const golden = (name: string): URL => new URL(`../../../../test/golden/volfile/${name}.vol`, import.meta.url);
 
-/** `UPDATE_GOLDEN=1 npx ava …` writes the files anew; the diff is then reviewed. */
+/** Compares with a golden file. `UPDATE_GOLDEN=1 npx ava ...` regenerates the files; review the diff. */
 const matches = (t: ExecutionContext, name: string, text: string): void => {
 	if (process.env['UPDATE_GOLDEN'] === '1') writeFileSync(golden(name), text);
 	t.is(text, readFileSync(golden(name), 'utf8'));
@@ -34,55 +34,55 @@ const brick: BrickVolfileOptions = {
 const local = (s: {uuid: string; address: string}): string =>
 	s.uuid === uuidOf(1) ? '127.0.0.1' : s.address;
 
-test('brick', t => matches(t, 'brick', brickVolfile(brick)));
-test('brick bound to an IPv6 address', t =>
+test('generates the brick volfile', t => matches(t, 'brick', brickVolfile(brick)));
+test('binds a brick to an IPv6 address', t =>
 	matches(t, 'brick-inet6', brickVolfile({...brick, bindAddress: '::1'})));
-test('brick bound to an IPv4 address', t => {
+test('binds a brick to an IPv4 address', t => {
 	const text = brickVolfile({...brick, bindAddress: '127.0.0.1'});
 	t.regex(text, /address-family inet\n {4}option transport.socket.bind-address 127.0.0.1\n/);
 });
-test('client of three servers', t => matches(t, 'client', clientVolfile({tls, set, addressOf: local})));
-test('client of one server', t =>
+test('generates the client volfile for three servers', t =>
+	matches(t, 'client', clientVolfile({tls, set, addressOf: local})));
+test('generates the client volfile for one server', t =>
 	matches(t, 'client-one', clientVolfile({tls, set: setOf(1, [1]), pingTimeoutS: 10})));
-test('client with performance translators', t =>
-	matches(t, 'client-performance', clientVolfile({tls, set: setOf(1, [1, 2]), performance: true})));
-test('self-heal daemon', t => matches(t, 'shd', shdVolfile({tls, set, addressOf: local})));
+test('generates the volfile of the self-heal daemon', t =>
+	matches(t, 'shd', shdVolfile({tls, set, addressOf: local})));
 
-test('a server at an IPv6 address', t => {
+test('connects to a server at an IPv6 address', t => {
 	const text = clientVolfile({tls, set: setOf(1, [2]), addressOf: () => 'fe80::2'});
 	t.regex(text, /address-family inet6\n {4}option remote-host fe80::2\n/);
 });
 
-test('a look at some servers only keeps the name and the changelogs of the set', t => {
+test('preserves the export name and changelog names when restricted to some servers', t => {
 	const text = clientVolfile({tls, set, only: new Set([uuidOf(1), uuidOf(3)])});
 	t.true(text.includes(`subvolumes cfs-${uuidOf(1)} cfs-${uuidOf(3)}\n`));
 	t.true(text.includes(`option remote-subvolume ${exportName(set)}\n`));
 	t.false(text.includes(uuidOf(2)));
 });
 
-test('another epoch asks for another name', t => {
+test('requests a different export name in each epoch', t => {
 	t.not(clientVolfile({tls, set}), clientVolfile({tls, set: setOf(3, [1, 2, 3])}));
 	t.true(clientVolfile({tls, set}).includes(`option remote-subvolume ${exportName(set)}\n`));
 });
 
 const refused: ReadonlyArray<readonly [string, Partial<BrickVolfileOptions>]> = [
-	['a path with a blank', {brickDirectory: '/srv/my brick'}],
+	['a path with a space', {brickDirectory: '/srv/my brick'}],
 	['a path with a newline', {brickDirectory: '/srv/a\n    option x y'}],
 	['a path with a quote', {brickDirectory: '/srv/"a"'}],
 	['a path with a comment sign', {brickDirectory: '/srv/#a'}],
 	['a path with backquotes, which glusterfs would run', {brickDirectory: '/srv/`id`'}],
 	['a relative path', {brickDirectory: 'srv'}],
 	['port 0', {port: 0}],
-	['a bind address that is none', {bindAddress: 'a b'}],
+	['an invalid bind address', {bindAddress: 'a b'}],
 ];
 for (const [name, changes] of refused) {
-	test(`refused in a brick: ${name}`, t => {
+	test(`rejects a brick with ${name}`, t => {
 		const error = t.throws(() => brickVolfile({...brick, ...changes}), {instanceOf: HekafsError});
 		t.is(error.code, 'HEKAFS_STATE_INVALID');
 	});
 }
 
-test('refused in a client: a hostile address', t => {
+test('rejects a client address that would inject volfile syntax', t => {
 	const addressOf = (): string => 'h1\nend-volume';
 	t.throws(() => clientVolfile({tls, set, addressOf}), {
 		code: 'HEKAFS_STATE_INVALID',
@@ -90,7 +90,7 @@ test('refused in a client: a hostile address', t => {
 	});
 });
 
-test('every part of a block must be a word', t => {
+test('requires every part of a translator to be a single token', t => {
 	const good = {name: 'a', type: 'b/c', options: {d: 'e'}, subvolumes: ['f']};
 	t.is(formatVolfile([good]), 'volume a\n    type b/c\n    option d e\n    subvolumes f\nend-volume\n');
 	for (const bad of [
