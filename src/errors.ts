@@ -99,7 +99,8 @@ export const describeError = (error: unknown): string => {
 		e = e instanceof Error ? e.cause : undefined;
 	}
 	const remedy = error instanceof HekafsError && error.remedy !== undefined ? `\n  ${error.remedy}` : '';
-	return parts.join(': ') + remedy;
+	// System errors quote paths below an open directory as /proc/self/fd/N/name. Show them as ./name.
+	return parts.join(': ').replaceAll(/\/proc\/self\/fd\/\d+(?:\/\.(?='))?/g, '.') + remedy;
 };
 
 /** The same for a log, or inside a sentence. */

@@ -37,7 +37,7 @@ nativeTest(
 			const write = async () => cluster.host(1).exec(['sh', '-c', `echo 1 >${ROOT}/${name}/file`]);
 			t.log(`${name}, the first write: ${(await write()).stderr || 'done'}`);
 			await waitFor(
-				() => cluster.outputOf(mistaken).includes(`takes directory ${gfid} for a symbolic link`),
+				() => cluster.outputOf(mistaken).includes(`mistakes directory ${gfid} for a symbolic link`),
 				{
 					what: `${mistaken.name} restarts its brick`,
 				},

@@ -77,6 +77,6 @@ nativeTest(NEEDS, 'removed files and directories that GlusterFS brings back are 
 		t.is(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs | grep returned || true'), '');
 	}
 	const logs = servers.map(host => cluster.outputOf(host)).join('');
-	t.regex(logs, /heal: removed again .*: d\/removed\n/);
-	t.regex(logs, /heal: removed again .*: d\/g\.new\n/);
+	t.regex(logs, /heal: removed a file .*: d\/removed\n/);
+	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
 });

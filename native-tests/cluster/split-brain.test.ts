@@ -74,8 +74,9 @@ const readDuringRepair = async (t: ExecutionContext, cluster: Cluster, lost: Hos
 	await split(cluster, lost, REPLACE, blame(`blame ${ENTRIES} d`));
 	await using reader = await host!.spawn(['bash', '-c', READER]);
 	const found = (): number =>
-		cluster.lab.hosts.flatMap(each => cluster.outputOf(each).split('d/gfid was made on several servers'))
-			.length - cluster.lab.hosts.length;
+		cluster.lab.hosts.flatMap(each =>
+			cluster.outputOf(each).split('d/gfid was created independently on several servers'),
+		).length - cluster.lab.hosts.length;
 	await waitFor(() => found() > 1, {
 		what: 'the second split brain is found',
 	});
@@ -135,7 +136,7 @@ nativeTest(
 		for (const {path, why} of items)
 			t.regex(
 				why,
-				path === 'd/unknown' ? /the versions can't decide/ : /its version contains the others/,
+				path === 'd/unknown' ? /the versions cannot be ordered/ : /it includes all changes of the others/,
 				path,
 			);
 		const idOf = (path: string): string => items.find(item => item.path === path)!.id;

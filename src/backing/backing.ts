@@ -1,4 +1,7 @@
-/** A directory that may hang (a private mount, or a local directory), with a deadline for each call. */
+/**
+ * Serializes calls on a directory that may hang (a private mount or a local directory), and gives each call a
+ * deadline.
+ */
 import path from 'node:path';
 import {type EventLoopUtilization} from 'node:perf_hooks';
 import createDebug from 'debug';
@@ -10,20 +13,26 @@ type CallName = Exclude<keyof BackingDirectory, 'close'>;
 type CallResults = {readonly [K in CallName]: Awaited<ReturnType<BackingDirectory[K]>>};
 
 interface CallOptions {
-	/** From the call to the answer, including the wait for earlier calls. Up to as long again if this thread was busy meanwhile. */
+	/**
+	 * Covers the whole call, including the wait for earlier calls. Extended by the time for which this thread was busy,
+	 * up to double.
+	 */
 	readonly timeoutMs: number;
 }
 
 export interface Backing extends AsyncDisposable {
 	readonly root: string;
-	/** Whether a call has passed its deadline and not answered since. Meanwhile, calls fail at once with HEKAFS_TIMEOUT. */
+	/** Whether a call is past its deadline and still running. Meanwhile, new calls fail at once with HEKAFS_TIMEOUT. */
 	readonly silent: boolean;
 	/**
-	 * Does one call of `BackingDirectory`. Calls are done one after the other, so a backing takes one thread of libuv's pool at most.
-	 * A call that was not begun before its deadline is never done; one that was may still take effect later. Locks are the exception, since
-	 * one that nobody knows of would stay: an `unlock` that fails is done later, and a lock that comes too late is given back.
-	 * @throws HEKAFS_TIMEOUT · HEKAFS_MOUNT_LOST (no connection to the servers, or not mounted) · HEKAFS_NO_SPACE ·
-	 * HEKAFS_STATE_INVALID (too long, not a regular file) · HEKAFS_STATE_UNREADABLE (any other errno: see `errnoOf`)
+	 * Calls one method of `BackingDirectory`. Calls run one at a time, so a backing occupies at most one thread of
+	 * libuv's pool.
+	 * A call that times out in the queue never runs; one that has started may still take effect later. Locks are the
+	 * exception, since an untracked lock would never be released: an `unlock` that times out still runs, and a lock
+	 * granted after its deadline is released again.
+	 * @throws HekafsError HEKAFS_TIMEOUT; HEKAFS_MOUNT_LOST (not mounted, or not connected to the servers);
+	 *   HEKAFS_NO_SPACE; HEKAFS_STATE_INVALID (file too long, or not a regular file); HEKAFS_STATE_UNREADABLE (any other
+	 *   errno, see `getCauseErrno`).
 	 */
 	call<K extends CallName>(
 		name: K,
@@ -31,8 +40,8 @@ export interface Backing extends AsyncDisposable {
 		options: CallOptions,
 	): Promise<CallResults[K]>;
 	/**
-	 * Closes its files, which ends its locks. Never hangs: behind a call that does, that happens later. Then abort the mount's connection,
-	 * since the process can't exit while the call hangs.
+	 * Closes all descriptors, which releases the locks. Never hangs: if a call is stuck, the close is deferred until it
+	 * returns. The caller must then abort the FUSE connection, because the process cannot exit while the call hangs.
 	 */
 	[Symbol.asyncDispose](): Promise<void>;
 }
@@ -40,13 +49,17 @@ export interface Backing extends AsyncDisposable {
 export interface BackingOptions {
 	/** Absolute path. */
 	readonly root: string;
-	/** The FUSE connection that must be mounted there. Without this check, the directory below a lost mount would be taken for it. */
+	/**
+	 * The FUSE connection expected at `root`. Without this check, a lost mount would expose the directory underneath.
+	 */
 	readonly connection?: number;
 }
 
 /**
- * All that is in a directory (the path is bytes; empty: the root). A large one takes several calls, so that the deadline is one for each.
- * @returns null when there is no such directory
+ * Lists a whole directory. A large directory takes several calls, each with its own deadline.
+ * @param path Relative to the root; empty for the root itself.
+ * @returns null if the directory does not exist.
+ * @throws As `Backing.call`.
  */
 export const entriesOf = async (
 	backing: Pick<Backing, 'call'>,
@@ -64,16 +77,31 @@ export const entriesOf = async (
 	return entries;
 };
 
-/** The calls of a `Backing` as methods; a directory is listed as a whole. */
+/**
+ * Runs a custom operation as one queued call, with the deadline and error handling of `Backing.call`.
+ * @param operation Receives an O_PATH descriptor of the root, which it must not close. It must not call the backing.
+ */
+export const runInBacking = async <T>(
+	backing: Pick<Backing, 'call'>,
+	operation: (root: number) => Promise<T>,
+	options: CallOptions,
+): Promise<T> =>
+	// `withRoot` resolves to the result of `operation`.
+	(await backing.call('withRoot', [operation], options)) as T;
+
+/** The calls of a `Backing` as methods, plus `entries`, which lists a whole directory. */
 export type Directory = Pick<BackingDirectory, CallName> & {
 	readonly entries: (path: Uint8Array) => ReturnType<typeof entriesOf>;
 };
 
-/** @param limitMs the deadline of each call */
+/**
+ * Wraps a backing in an object that has one method per call.
+ * @param getTimeoutMs Returns the deadline for a call.
+ */
 export const directoryOf = (backing: Backing, limitMs: (name: CallName) => number): Directory =>
 	new Proxy({} as Directory, {
 		get(_target, name: keyof Directory | 'then') {
-			// It is no promise, though `await` asks.
+			// `await` probes for `then`; the proxy must not pass for a promise.
 			if (name === 'then') return undefined;
 			if (name === 'entries')
 				return async (path: Uint8Array) => entriesOf(backing, path, {timeoutMs: limitMs('entriesFrom')});
@@ -82,8 +110,9 @@ export const directoryOf = (backing: Backing, limitMs: (name: CallName) => numbe
 	});
 
 /**
- * To be called before a file of the machinery counts as missing: GlusterFS may deny one that exists, or a directory above it (ADR-0076).
- * @throws HekafsError HEKAFS_MOUNT_LOST when the name that was denied is in its directory's listing
+ * Confirms that an internal metadata file is really missing. GlusterFS can return a spurious ENOENT for the file or
+ * for one of its parent directories (ADR-0076).
+ * @throws HekafsError HEKAFS_MOUNT_LOST if the parent directory still lists the name.
  */
 export const requireMissing = async (files: Pick<Directory, 'listAgain'>, file: string): Promise<void> => {
 	const {dir, base} = path.parse(file);
@@ -98,7 +127,7 @@ interface Call {
 	readonly args: readonly unknown[];
 	readonly timeoutMs: number;
 	timer: NodeJS.Timeout;
-	/** How busy this thread had been when the call was asked for. */
+	/** Event loop utilization at the time the call was queued. */
 	readonly busySince: EventLoopUtilization;
 	readonly resolve: (value: unknown) => void;
 	readonly reject: (error: Error) => void;
@@ -108,9 +137,9 @@ const debug = createDebug('hekafs:backing');
 
 /** How long `asyncDispose` waits for a call that is not known to hang. */
 const CLOSE_TIMEOUT_MS = 1000;
-/** For giving back a lock that came too late. */
+/** Deadline for releasing a lock that was granted too late. */
 const GIVE_BACK_TIMEOUT_MS = 10_000;
-/** The caller has a fault if more calls wait. */
+/** A longer queue indicates a bug in the caller. */
 const MAX_QUEUED = 256;
 
 const CODES: Readonly<Partial<Record<string, HekafsErrorCode>>> = {
@@ -126,20 +155,48 @@ const CODES: Readonly<Partial<Record<string, HekafsErrorCode>>> = {
 const codeOf = (error: unknown): string | undefined =>
 	error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : undefined;
 
-/** The name of the system error behind an error of `call` (`ENOTEMPTY`), undefined when there is none. */
+/** Returns the errno name (such as `ENOTEMPTY`) that caused an error from `Backing.call`, if any. */
 export const errnoOf = (error: unknown): string | undefined =>
 	error instanceof HekafsError ? codeOf(error.cause) : undefined;
 
-const callError = (root: string, {name, args}: Call, cause: unknown): HekafsError => {
-	const what = `${name} ${typeof args[0] === 'string' ? args[0] : ''}`.trim();
-	const errno = codeOf(cause);
-	const code = errno === undefined ? 'HEKAFS_INTERNAL' : (CODES[errno] ?? 'HEKAFS_STATE_UNREADABLE');
-	return new HekafsError(code, `${what} below ${root} failed`, {cause});
+/** The verb that describes a call in error messages; "access" for calls not listed. */
+const VERBS: Readonly<Partial<Record<CallName, string>>> = {
+	append: 'append to',
+	entriesFrom: 'list a directory',
+	filesAgain: 'read',
+	keep: 'archive files',
+	list: 'list',
+	listAgain: 'list',
+	mkdir: 'create',
+	moveNew: 'rename',
+	read: 'read',
+	readAgain: 'read',
+	readAt: 'read',
+	remove: 'remove',
+	symlink: 'create a symbolic link to',
+	tryLock: 'lock',
+	unlock: 'unlock',
+	writeAtomic: 'write',
+	writeExclusive: 'create',
 };
 
-const timeoutError = (root: string, name: string, why: string): HekafsError =>
-	new HekafsError('HEKAFS_TIMEOUT', `${name} below ${root}: ${why}`, {
-		remedy: 'Servers do not answer, or this machine is overloaded; see the log of the mount.',
+/** Returns the start of an error message, such as "cannot read .hekafs/set in /run/hekafs/gen/1". */
+const describeFailure = (root: string, {name, args: [file]}: Pick<Call, 'name' | 'args'>): string => {
+	const verb = VERBS[name];
+	if (typeof file !== 'string') return `cannot ${verb ?? 'access files'} in ${root}`;
+	return `cannot ${verb ?? 'access'} ${file === '' ? root : `${file} in ${root}`}`;
+};
+
+const callError = (root: string, call: Call, cause: unknown): HekafsError => {
+	const errno = codeOf(cause);
+	const code = errno === undefined ? 'HEKAFS_INTERNAL' : (CODES[errno] ?? 'HEKAFS_STATE_UNREADABLE');
+	return new HekafsError(code, describeFailure(root, call), {cause});
+};
+
+const timeoutError = (root: string, call: Pick<Call, 'name' | 'args'>, reason: string): HekafsError =>
+	new HekafsError('HEKAFS_TIMEOUT', `${describeFailure(root, call)}: ${reason}`, {
+		remedy:
+			"The config servers are not responding, or this machine is overloaded. See the mount's log in /var/log/hekafs.",
 	});
 
 /** FUSE mounts have major device number 0; st_dev packs the minor as glibc's makedev does. */
@@ -151,7 +208,7 @@ class QueuedBacking implements Backing {
 	readonly #directory: BackingDirectory;
 	readonly #queue: Call[] = [];
 	readonly #locked = new Set<unknown>();
-	/** The call that is being made, and its end. */
+	/** The running call. `#inFlight` resolves when it has finished. */
 	#current: Call | undefined;
 	#made: Promise<void> = Promise.resolve();
 	#silent = false;
@@ -172,7 +229,8 @@ class QueuedBacking implements Backing {
 		{timeoutMs}: CallOptions,
 	): Promise<CallResults[K]> {
 		if (this.#closed !== undefined) throw this.#closedError();
-		if (this.#queue.length >= MAX_QUEUED) throw timeoutError(this.root, name, 'too many calls are waiting');
+		if (this.#queue.length >= MAX_QUEUED)
+			throw timeoutError(this.root, {name, args}, 'too many operations are queued');
 		const value = await new Promise<unknown>((resolve, reject) => {
 			const timer = setTimeout(() => this.#due(call), timeoutMs);
 			const call: Call = {
@@ -188,7 +246,7 @@ class QueuedBacking implements Backing {
 			if (this.#silent) this.#failWaiting();
 			else this.#next();
 		});
-		// The queue holds calls of all names, so their types end there; `#make` has called this one's method.
+		// The queue erases the result type; `#execute` has called the method `name`.
 		return value as CallResults[K];
 	}
 
@@ -200,7 +258,7 @@ class QueuedBacking implements Backing {
 
 	async #make(call: Call): Promise<void> {
 		const {name, args} = call;
-		// It may have been kept beyond its deadline.
+		// An `unlock` may have stayed in the queue past its deadline, so restart its timer.
 		if (name === 'unlock') this.#allow(call, call.timeoutMs);
 		const [outcome] = await Promise.allSettled([Reflect.apply(this.#directory[name], this.#directory, args)]);
 		const wasLate = this.#silent;
@@ -219,12 +277,15 @@ class QueuedBacking implements Backing {
 		this.#next();
 	}
 
-	/** A call goes on only at turns of this thread. The time in which that was busy, as with an fsync(2), is not the mount's. */
+	/**
+	 * Extends the deadline by the time for which the event loop was blocked, for example by fsync(2). A call cannot
+	 * progress then, which is not the mount's fault.
+	 */
 	#due(call: Call): void {
 		this.#allow(call, Math.min(call.timeoutMs, performance.eventLoopUtilization(call.busySince).active));
 	}
 
-	/** The call is late after that time, and after the answers that have arrived by then. */
+	/** Times the call out after `ms`, but only after completions that are already queued have been processed. */
 	#allow(call: Call, ms: number): void {
 		clearTimeout(call.timer);
 		call.timer = setTimeout(() => setImmediate(() => this.#late(call)), ms);
@@ -234,25 +295,25 @@ class QueuedBacking implements Backing {
 		const {timeoutMs} = call;
 		const queued = this.#queue.indexOf(call);
 		if (queued === -1 && call !== this.#current) return;
-		debug('%s: %s is late after %d ms', this.root, call.name, timeoutMs);
-		call.reject(timeoutError(this.root, call.name, `no answer within ${timeoutMs} ms`));
+		debug('%s: %s timed out after %d ms', this.root, call.name, timeoutMs);
+		call.reject(timeoutError(this.root, call, `no response within ${timeoutMs} ms`));
 		if (queued === -1) {
 			this.#silent = true;
 			this.#failWaiting();
 		} else if (call.name !== 'unlock') this.#queue.splice(queued, 1);
 	}
 
-	/** Calls that wait behind a late one fail now, instead of at their own deadlines. An `unlock` stays in the queue. */
+	/** Fails the calls queued behind a stuck call without waiting for their deadlines. An `unlock` stays queued. */
 	#failWaiting(): void {
 		for (const waiting of this.#queue.splice(0)) {
-			waiting.reject(timeoutError(this.root, waiting.name, 'an earlier call has no answer'));
+			waiting.reject(timeoutError(this.root, waiting, 'an earlier operation is still blocked'));
 			if (waiting.name === 'unlock') this.#queue.push(waiting);
 			else clearTimeout(waiting.timer);
 		}
 	}
 
 	#closedError(): HekafsError {
-		return new HekafsError('HEKAFS_NOT_RUNNING', `The backing ${this.root} was closed`);
+		return new HekafsError('HEKAFS_NOT_RUNNING', `${this.root} is no longer in use`);
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
@@ -271,7 +332,10 @@ class QueuedBacking implements Backing {
 	}
 }
 
-/** One backing for each user of a mount: the same at each call, so that a user whose call hangs takes no further thread of the pool. */
+/**
+ * Holds one backing per user of a mount, so that a user whose call hangs cannot occupy a second thread of libuv's
+ * pool.
+ */
 export class Backings implements AsyncDisposable {
 	readonly #options: BackingOptions;
 	readonly #byUser = new Map<string, Backing>();
@@ -280,16 +344,18 @@ export class Backings implements AsyncDisposable {
 		this.#options = options;
 	}
 
+	/** Returns the backing for a subsystem, such as `journal`, and creates it on first use. */
 	of(user: string): Backing {
 		const backing = this.#byUser.get(user) ?? new QueuedBacking(this.#options);
 		this.#byUser.set(user, backing);
 		return backing;
 	}
 
+	/** Closes all backings. */
 	async [Symbol.asyncDispose](): Promise<void> {
 		await Promise.all([...this.#byUser.values()].map(async backing => backing[Symbol.asyncDispose]()));
 	}
 }
 
-/** The first call opens the directory. */
+/** Creates a backing. The directory is not opened until the first call. */
 export const openBacking = (options: BackingOptions): Backing => new QueuedBacking(options);

@@ -1,17 +1,20 @@
 /**
- * Reaches what is below a root without following symbolic links on the way. Users own directories there: at any moment one of them could
- * put a link in the place of a directory, and lead root elsewhere.
+ * Resolves paths below a root without following symbolic links. Users own directories there, and could replace one
+ * with a link at any time to redirect an access by root.
  */
 import {errnoName, systemError} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 
-/** Paths below the root of a backing are bytes: names need not be UTF-8. */
+/** The path separator. Paths are bytes, because names need not be UTF-8. */
 export const SLASH = 0x2f;
-/** No path is deeper: PATH_MAX / 2. */
+/** Maximum number of path components: PATH_MAX / 2. */
 const DEPTH_MAX = 2048;
 
-/** The names on the path; none for the root. @throws Error EINVAL for a path that may lead out of the root */
+/**
+ * Splits a path into its components; the root has none.
+ * @throws EINVAL if the path could escape from the root.
+ */
 export const componentsOf = (path: Uint8Array): Uint8Array[] => {
 	const parts: Uint8Array[] = [];
 	let start = 0;
@@ -26,16 +29,16 @@ export const componentsOf = (path: Uint8Array): Uint8Array[] => {
 	return parts;
 };
 
-/** The path without its last name. */
+/** Returns the path without its last component. */
 export const parentOf = (path: Uint8Array): Uint8Array =>
 	path.subarray(0, Math.max(0, path.lastIndexOf(SLASH)));
 
 const DIRECTORY = O.PATH | O.DIRECTORY | O.CLOEXEC;
 
 /**
- * Opens a directory of the tree, by a path whose parts are all directories of the tree itself.
- * @param root followed wherever it leads
- * @returns a descriptor or a negative errno
+ * Opens a directory without following symbolic links in `path`.
+ * @param root Symbolic links in the root are followed.
+ * @returns A descriptor, or a negative errno.
  */
 const openDirectory = (root: string, path: Uint8Array): number => {
 	const parts = componentsOf(path);
@@ -50,18 +53,18 @@ const openDirectory = (root: string, path: Uint8Array): number => {
 };
 
 /**
- * The place that a path names, whether or not something is there: a name in a directory that is held open. It stays the same place whatever
- * users do with the names that lead to it.
+ * A name in a directory that is held open; the name need not exist. Renaming or replacing the parent directories does
+ * not change what it refers to.
  */
 export class ResolvedPath implements Disposable {
 	readonly #directory: number;
-	/** For calls that take a path. They must not follow a symbolic link that is there. */
+	/** For system calls that take a path. They must not follow a symbolic link in the last component. */
 	readonly full: Buffer;
 
 	/**
-	 * @param root followed wherever it leads
-	 * @param path from there, as bytes; empty for the root itself
-	 * @throws the system error: ENOTDIR where a symbolic link or a file is on the way
+	 * @param root Symbolic links in the root are followed.
+	 * @param path Relative to the root; empty for the root itself.
+	 * @throws The system error; ENOTDIR if a parent is a symbolic link or a file.
 	 */
 	constructor(root: string, path: Uint8Array) {
 		this.#directory = openDirectory(root, parentOf(path));
@@ -70,7 +73,7 @@ export class ResolvedPath implements Disposable {
 		this.full = this.beside(path.length === 0 ? '.' : path.subarray(path.lastIndexOf(SLASH) + 1));
 	}
 
-	/** The full path of another name in the same directory. */
+	/** Returns the full path of another name in the same directory. */
 	beside(name: Uint8Array | string): Buffer {
 		return Buffer.concat([Buffer.from(`/proc/self/fd/${this.#directory}/`), Buffer.from(name)]);
 	}

@@ -1,7 +1,7 @@
 /**
- * The calls on a backing directory. Each may hang, and backing.ts makes one at a time. Paths are relative to the root.
- * All go through one descriptor of the root, so that none falls through to the directory below when the mount has gone.
- * Failures are Node's system errors.
+ * Implements the calls on a backing directory. Any of them may hang; backing.ts runs them one at a time.
+ * Paths are relative to one descriptor of the root, so a lost mount never exposes the directory underneath. Failures
+ * are thrown as Node system errors.
  */
 import {createHash, randomBytes} from 'node:crypto';
 import {type BigIntStats} from 'node:fs';
@@ -14,32 +14,31 @@ import {AT, AT_FDCWD, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import * as pooled from '../posix/pooled.ts';
 import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {stateFrom, type StateOfFile, STATX_SIZE} from '../posix/statx.ts';
-import {componentsOf, parentOf, SLASH} from './beneath.ts';
+import {componentsOf, parentOf} from './beneath.ts';
 import {
-	attributeOf,
-	attributesOf,
 	byDirectory,
 	close,
-	contentOf,
 	fstat,
 	fsync,
 	GrowingFiles,
 	isMissing,
+	lstatOrNull,
 	makeUnlessDenied,
 	makeUnlessTaken,
 	moveDirectory,
 	moveLink,
 	open,
-	openBeneath,
 	openExistingOrNew,
 	orNull,
 	orThrow,
+	pathIn,
 	readInto,
 	readWhole,
 	removeTree,
 	succeeds,
 	unless,
 	unlessBroken,
+	withBeneath,
 	withDescriptor,
 	writeNew,
 	writeOver,
@@ -66,124 +65,91 @@ interface Space {
 	readonly freeFiles: number;
 }
 
-/** A file whose content was kept. */
+/** A file whose content was archived by `keep`. */
 export interface KeptFile extends StateOfFile {
 	/** SHA-256 of the content, 64 hexadecimal digits. */
 	readonly hash: string;
-	/** When its content or attributes were last changed (its ctime, which no user can set), ms since 1970. */
+	/** The ctime, which users cannot set, in ms since the epoch. */
 	readonly changedMs: number;
 }
 
-/** A name in a directory. */
+/** A directory entry. */
 export interface Dirent {
 	readonly name: Uint8Array;
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
 	readonly isDirectory: boolean;
-	/** Another one when its content or its attributes were changed; of a directory when it, not what is in it, was. */
+	/** Changes whenever the content or attributes change. For a directory, changes to its entries do not count. */
 	readonly stamp: string;
-	/** When that was done, ms since 1970. */
+	/** The ctime, in ms since the epoch. */
 	readonly changedMs: number;
 }
 
-/** A part of what is in a directory. */
+/** One page of a directory listing. */
 interface DirectoryPart {
 	readonly entries: readonly Dirent[];
-	/** The first name of the next part; undefined: there is none. */
+	/** The first name of the next page; undefined on the last page. */
 	readonly next: Uint8Array | undefined;
 }
 
-/** What `filesAgain` finds. */
+/** A file returned by `filesAgain`. */
 interface FileContent {
 	readonly name: string;
 	readonly content: Uint8Array;
 }
 
-/** One server's copy of a file; two copies are the same version when `content` and `attributes` are equal. */
-export interface CopyOfFile extends StateOfFile {
-	/** SHA-256 of what is in a file or a symbolic link; of a directory or a device: its type. */
-	readonly content: string;
-	/** SHA-256 of mode, owner and extended attributes of users. */
-	readonly attributes: string;
-	/** The changelogs that were asked for, 24 hexadecimal digits each; null: there is none. */
-	readonly changelogs: ReadonlyArray<string | null>;
-}
-
-/** A name in a directory, and which file it is. */
-interface NamedFile {
-	readonly name: Uint8Array;
-	/** 16 hexadecimal digits. */
-	readonly ino: string;
-}
-
-/** O_NONBLOCK: a FIFO in the file's place must not block. */
+/** O_NONBLOCK prevents a hang if the file turns out to be a FIFO. */
 const READING = O.RDONLY | O.NOFOLLOW | O.NONBLOCK;
 const DIRECTORY = O.PATH | O.DIRECTORY | O.NOFOLLOW;
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 const S_IFREG = 0o100000;
 const DOT = Buffer.from('.');
-/** Three numbers of 32 bits: for content, attributes and names. */
-const CHANGELOG_BYTES = 12;
-/** After this time a directory is found by its name again: another one may have it. */
+/** Cached directory descriptors expire, because the name may have come to refer to another directory. */
 const KEPT_MS = 30_000;
-/** One for each node whose journal is followed would be too many. */
+/** Bounds the cached descriptors; one per followed journal would be too many. */
 const ASKED_MAX = 16;
-/** After so many names the directory of contents is listed again: most of them are of contents that were dropped since. */
+/** Beyond this many cached names the object directory is listed again, since most have been pruned by then. */
 const CONTENTS_MAX = 32_768;
-/** What AFR says of a name for which it finds several files. */
+/** AFR's errors for a name that refers to different files on different bricks. */
 const UNREADABLE = new Set([-ERRNO.EIO, -ERRNO.ENOTCONN]);
 
 const kindOf = (stat: BigIntStats): FileStat['kind'] =>
 	stat.isFile() ? 'file' : stat.isDirectory() ? 'directory' : stat.isSymbolicLink() ? 'symlink' : 'other';
 
-const inoText = (ino: bigint): string => BigInt.asUintN(64, ino).toString(16).padStart(16, '0');
-
-/** The path of a name in an open directory. */
-const pathIn = (directory: number, name: Uint8Array): Buffer =>
-	Buffer.concat([Buffer.from(`/proc/self/fd/${directory}/`), name]);
-
-const lstatOrNull = async (path: string | Buffer): Promise<BigIntStats | null> =>
-	orNull(fs.lstat(path, {bigint: true}));
-
-const hasIno = async (path: Buffer, ino: string): Promise<boolean> => {
-	const stat = await lstatOrNull(path);
-	return stat !== null && inoText(stat.ino) === ino;
-};
-
-/** One backing directory. A call must have ended before the next one begins: they share buffers and descriptors. */
+/** The operations on one backing directory. Calls must not overlap, because they share buffers and descriptors. */
 export class BackingDirectory {
 	readonly #root: string;
 	readonly #device: bigint | undefined;
 	#rootFd: number | undefined;
 	readonly #locks = new Map<string, number>();
-	/** The names in the directory of `keep`, and those made there since. */
+	/** The names in the object directory of `keep`, including those created since it was listed. */
 	#contents: {readonly directory: string; readonly names: Set<string>} | undefined;
 	readonly #growing = new GrowingFiles();
 	readonly #remembered = new Remembered();
 	readonly #attributes = Buffer.alloc(STATX_SIZE);
-	/** Open directories, by path, in which the same names are asked for every second: so the servers are asked for the name alone. */
+	/** Descriptors of directories that are polled every second, by path. They save the lookups of parent directories. */
 	readonly #asked = new LRUCache<string, number>({
 		max: ASKED_MAX,
 		ttl: KEPT_MS,
-		// Without a timer for each answer.
+		// Avoids a timer per lookup.
 		ttlResolution: 0,
-		// With O_PATH the filesystem is not asked.
+		// Closing an O_PATH descriptor does not call into the filesystem.
 		dispose: fd => void closeAtOnce(fd),
 	});
 
-	/** @param device st_dev that the root must have: anything else is not the mount that was meant */
+	/** @param device The expected st_dev of the root; undefined disables the check. */
 	constructor(root: string, device: bigint | undefined) {
 		this.#root = root;
 		this.#device = device;
 	}
 
-	/** Opened by the first call that succeeds in it, never again: a later mount at the same place is another backing. */
+	/** Opens the root once and never reopens it: a later mount at the same path needs a new backing. */
 	async #openRoot(): Promise<number> {
 		if (this.#rootFd !== undefined) return this.#rootFd;
 		const fd = await orNull(open(this.#root, O.PATH | O.DIRECTORY));
-		// A root that is missing must not look like a file that is missing.
-		if (fd === null) throw systemError('ENOTCONN', `no directory ${this.#root}`);
+		// A missing root must not be mistaken for a missing file.
+		if (fd === null) throw systemError('ENOTCONN', `${this.#root} does not exist`);
 		try {
 			if (this.#device !== undefined && (await fstat(fd, {bigint: true})).dev !== this.#device)
 				throw systemError('ENOTCONN', `the expected filesystem is not mounted on ${this.#root}`);
@@ -202,7 +168,7 @@ export class BackingDirectory {
 		return `/proc/self/fd/${await this.#openRoot()}/${clean}`;
 	}
 
-	/** As `#path`, but first has the kernel look the name up again: its dentry for a private mount may be 0.1 s old. */
+	/** Like `#resolve`, but revalidates the name first: a dentry of a private mount can be 0.1 s stale. */
 	async #newest(path: string): Promise<string> {
 		const full = await this.#path(path);
 		// An error is ignored here: the caller's next system call on this path reports it.
@@ -210,44 +176,49 @@ export class BackingDirectory {
 		return full;
 	}
 
-	/** Runs `use` with a descriptor of what the path names, as `openBeneath` finds it; null when there is no such thing. */
+	/** Runs `withBeneath` on the root of this backing. */
 	async #beneath<T>(path: Uint8Array, flags: number, use: (fd: number) => Promise<T>): Promise<T | null> {
-		const fd = await openBeneath(await this.#openRoot(), path, flags);
-		if (isMissing(fd)) return null;
-		orThrow(fd, Buffer.from(path).toString());
-		try {
-			return await use(fd);
-		} finally {
-			if ((flags & O.PATH) === 0) await pooled.close(fd);
-			else closeAtOnce(fd);
-		}
+		return withBeneath(await this.#openRoot(), path, flags, use);
+	}
+
+	/** Runs a custom operation on the root's O_PATH descriptor. Callers use `runInBacking`, which preserves the result type. */
+	async withRoot(operation: (root: number) => Promise<unknown>): Promise<unknown> {
+		return operation(await this.#openRoot());
 	}
 
 	async #syncParent(path: string): Promise<void> {
 		await withDescriptor(open(paths.dirname(await this.#path(path)), O.RDONLY | O.DIRECTORY), fsync);
 	}
 
-	/** A name beside `path` that nobody else uses. Without the file's own name, which may be as long as a name can be. */
+	/**
+	 * Returns a unique name in the directory of `path`. It omits the file's name, which may already be NAME_MAX long.
+	 */
 	async #temporary(path: string): Promise<string> {
 		const name = `.${process.pid}-${randomBytes(6).toString('hex')}.tmp`;
 		return this.#path(paths.join(paths.dirname(path), name));
 	}
 
-	/** @returns names in a directory, sorted; null when it is missing */
+	/** Returns the sorted names in a directory, or null if it does not exist. */
 	async list(path: string): Promise<readonly string[] | null> {
 		return (await orNull(fs.readdir(await this.#path(path))))?.sort() ?? null;
 	}
 
-	/** @returns null when the file is missing. Throws EFBIG when it is longer, EINVAL when it is no regular file */
+	/**
+	 * Reads a whole file.
+	 * @returns null if the file does not exist.
+	 * @throws EFBIG if it is longer than `maxBytes`; EINVAL if it is not a regular file.
+	 */
 	async read(path: string, maxBytes: number): Promise<Buffer | null> {
 		const full = await this.#newest(path);
 		return orNull(withDescriptor(open(full, READING), async fd => readWhole(fd, maxBytes, path)));
 	}
 
-	/** At most `maxBytes` from `offset` on; empty at the end; null when there is no such file. */
+	/**
+	 * Reads up to `maxBytes` at `offset`. Returns an empty buffer at the end of the file, and null if it does not exist.
+	 */
 	async readAt(path: string, offset: number, maxBytes: number): Promise<Buffer | null> {
 		const full = await this.#path(path);
-		// A reader that follows a growing file is usually at its end. Then the file need not be opened.
+		// A reader that follows a growing file is usually at its end, and then the open can be skipped.
 		const attributes = await this.#nowAt(path);
 		const end = attributes === undefined ? Infinity : stateFrom(attributes).size;
 		if (end <= offset) return Buffer.alloc(0);
@@ -262,7 +233,7 @@ export class BackingDirectory {
 		);
 	}
 
-	/** Of the name itself, not of what a link points to; null when it is missing. */
+	/** Runs lstat(2). Returns null if the name does not exist. */
 	async stat(path: string): Promise<FileStat | null> {
 		const stat = await lstatOrNull(await this.#newest(path));
 		if (stat === null) return null;
@@ -278,6 +249,7 @@ export class BackingDirectory {
 		};
 	}
 
+	/** Returns the capacity and free space of the filesystem, from statfs(2). */
 	async statfs(): Promise<Space> {
 		const s = await fs.statfs(await this.#path(''));
 		return {
@@ -288,20 +260,21 @@ export class BackingDirectory {
 		};
 	}
 
-	/** As `read`, for files that are read again and again: one that has not changed costs one request to the servers instead of five. */
+	/** Cached `read`, for files that are polled. An unchanged file costs one request to the servers instead of five. */
 	async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
 		return this.#remembered.get(path, await this.#nowAt(path), async () => this.read(path, maxBytes));
 	}
 
-	/** `list`, as `readAgain`. */
+	/** Cached `list`; see `readAgain`. */
 	async listAgain(path: string): Promise<readonly string[] | null> {
 		return this.#remembered.get(path, await this.#nowAt(path), async () => this.list(path));
 	}
 
 	/**
-	 * Names and contents of the files in a directory, sorted, at most `maxFiles`, without names that begin with a dot; null when there is
-	 * no such directory. While no name in the directory changes, it is asked only every `keptMs` whether a file has: one that is
-	 * replaced changes its directory, one that is written in place does not.
+	 * Reads the first `maxFiles` files of a directory in name order, skipping dot files. The result is cached.
+	 * @param maxAgeMs How long the files are not revalidated while the directory is unchanged. Replacing a file changes
+	 *   the directory; writing it in place does not.
+	 * @returns null if the directory does not exist.
 	 */
 	async filesAgain(
 		path: string,
@@ -313,7 +286,7 @@ export class BackingDirectory {
 		const attributes = await this.#nowAt(path);
 		const readAll = async (): Promise<FileContent[] | null> => {
 			const names = await this.#remembered.get(path, attributes, async () => {
-				// It may be another directory now.
+				// The name may refer to another directory now.
 				this.#asked.delete(path);
 				return this.list(path);
 			});
@@ -321,7 +294,7 @@ export class BackingDirectory {
 			const files: FileContent[] = [];
 			for (const name of names.filter(each => !each.startsWith('.')).slice(0, maxFiles)) {
 				const content = await this.readAgain(`${path}/${name}`, maxBytes);
-				// Removed since it was listed, or denied while a server comes or goes: nothing to remember.
+				// Removed since the listing, or a spurious ENOENT while a server connects or disconnects. Do not cache this.
 				if (content === null) denied.push(name);
 				else files.push({name, content});
 			}
@@ -332,7 +305,7 @@ export class BackingDirectory {
 		return found;
 	}
 
-	/** The attributes of a name as they are now; undefined when there is none, or nobody can tell. */
+	/** Returns the revalidated `struct statx` of a name; undefined if it is missing or the lookup fails. */
 	async #nowAt(path: string): Promise<Buffer | undefined> {
 		const {dir, base} = paths.parse(path);
 		const directory = await this.#askedIn(dir);
@@ -342,7 +315,7 @@ export class BackingDirectory {
 		return undefined;
 	}
 
-	/** One of `states`, for a name of the machinery that is asked for every second: the directories above it are not looked up again. */
+	/** Like `states` for one internal metadata file that is polled. Does not look up the parent directories again. */
 	async stateAgain(path: string): Promise<StateOfFile | null> {
 		const {dir, base} = paths.parse(path);
 		const directory = await this.#askedIn(dir);
@@ -352,13 +325,19 @@ export class BackingDirectory {
 		return state;
 	}
 
-	/** Asks the servers for a name, which the kernel may know as it was a moment ago. @returns whether `#attributes` has its attributes */
+	/**
+	 * Revalidates a name with the servers, bypassing the kernel's dentry cache.
+	 * @returns Whether `#attributes` now holds its attributes.
+	 */
 	async #lookAnew(directory: number, name: Uint8Array | string): Promise<boolean> {
 		if ((await pooled.lookAgain(directory, name)) < 0) return false;
 		return (await pooled.statx(directory, cstring(name), AT.SYMLINK_NOFOLLOW, this.#attributes)) === 0;
 	}
 
-	/** A descriptor of a directory; undefined when it can't be opened: whoever goes on by the path gets the error. */
+	/**
+	 * Returns a cached descriptor of a directory, or undefined on error. The caller's next access by path reports the
+	 * error.
+	 */
 	async #askedIn(directory: string): Promise<number | undefined> {
 		const known = this.#asked.get(directory);
 		if (known !== undefined) return known;
@@ -372,12 +351,12 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * The state of the file at each path; null if it is missing or unreadable. Follows no symbolic link.
-	 * @param paths a character for each byte
+	 * Returns the state of each file, or null where it is missing or unreadable. Follows no symbolic links.
+	 * @param paths Latin-1 strings with one character per byte.
 	 */
 	async states(paths: readonly string[]): Promise<ReadonlyArray<StateOfFile | null>> {
 		const found: Array<StateOfFile | null> = paths.map(() => null);
-		// Files that change together mostly lie in a few directories, so each directory is opened once.
+		// Files that change together tend to share directories, so open each directory only once.
 		for (const [directory, indexes] of byDirectory(paths))
 			await unlessBroken(
 				this.#beneath(Buffer.from(directory, 'latin1'), DIRECTORY, async fd => {
@@ -391,19 +370,19 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Lists a part of a directory; `entriesOf` collects all parts. Follows no symbolic link.
-	 * @param path bytes; empty: the root
-	 * @param from `next` of the part before; empty: from the first name on
-	 * @param limitMs when to end; one name is looked at in any case
-	 * @returns null when there is no such directory
+	 * Lists one page of a directory; `listEntries` collects all pages. Follows no symbolic links.
+	 * @param path Empty for the root.
+	 * @param from `next` of the previous page; empty for the first page.
+	 * @param limitMs Time budget. At least one name is always processed.
+	 * @returns null if the directory does not exist.
 	 */
 	async entriesFrom(path: Uint8Array, from: Uint8Array, limitMs: number): Promise<DirectoryPart | null> {
 		const beganMs = performance.now();
 		return this.#beneath(path, DIRECTORY, async fd => {
 			const names = (await orNull(fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'}))) ?? [];
-			// Each part takes the names anew, and must get on however long that takes.
+			// Every page rereads the names, and must make progress however long that took.
 			const endMs = Math.max(beganMs + limitMs, performance.now() + limitMs / 10);
-			// Names come and go between two parts: only their order says which were looked at.
+			// Names can be added and removed between pages, so resume by sort order.
 			const left = names.filter(name => Buffer.compare(name, from) >= 0).sort((a, b) => Buffer.compare(a, b));
 			const entries: Dirent[] = [];
 			for (const [i, name] of left.entries()) {
@@ -418,7 +397,7 @@ export class BackingDirectory {
 		});
 	}
 
-	/** Leaves its attributes in `#attributes`. */
+	/** Stats a name in an open directory. Leaves the raw `struct statx` in `#attributes`. */
 	async #stateIn(directory: number, name: Uint8Array): Promise<StateOfFile | null> {
 		const flags = AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT;
 		const result = await pooled.statx(directory, cstring(name), flags, this.#attributes);
@@ -427,7 +406,7 @@ export class BackingDirectory {
 		return stateFrom(this.#attributes);
 	}
 
-	/** Replaces a file as a whole, durably: readers see the old content or the new. */
+	/** Replaces a file atomically and durably. */
 	async writeAtomic(path: string, data: string | Uint8Array, mode: number): Promise<void> {
 		const temporary = await this.#temporary(path);
 		try {
@@ -440,7 +419,10 @@ export class BackingDirectory {
 		await this.#syncParent(path);
 	}
 
-	/** Creates a file, whole and durable, unless the name exists. @returns whether it did; of several callers one wins */
+	/**
+	 * Creates a file atomically and durably. If several callers race, exactly one wins.
+	 * @returns false if the name already exists.
+	 */
 	async writeExclusive(path: string, data: string | Uint8Array, mode: number): Promise<boolean> {
 		const temporary = await this.#temporary(path);
 		try {
@@ -454,23 +436,26 @@ export class BackingDirectory {
 		return true;
 	}
 
-	/** As `GrowingFiles.append`. */
+	/** Appends to a file and returns its new size; see `AppendFileCache.append`. */
 	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
 		return this.#growing.append(await this.#path(path), data, mode);
 	}
 
-	/** Sets the time of the last change to now. */
+	/** Sets the access and modification times to now. */
 	async touch(path: string): Promise<void> {
 		const nowS = Date.now() / 1000;
 		await fs.utimes(await this.#path(path), nowS, nowS);
 	}
 
-	/** Brings what was written in a file to disk. */
+	/** Flushes a file to disk with fsync(2). */
 	async sync(path: string): Promise<void> {
 		await withDescriptor(open(await this.#path(path), O.RDONLY), fsync);
 	}
 
-	/** @returns false when there is something of that name already */
+	/**
+	 * Creates a directory durably, with exactly `mode`.
+	 * @returns false if the name already exists.
+	 */
 	async mkdir(path: string, mode: number): Promise<boolean> {
 		const full = await this.#path(path);
 		if (!(await makeUnlessTaken(full, async () => fs.mkdir(full, {mode})))) return false;
@@ -479,19 +464,25 @@ export class BackingDirectory {
 		return true;
 	}
 
-	/** Makes a symbolic link, durably. Throws EEXIST when there is something of that name. */
+	/**
+	 * Creates a symbolic link durably.
+	 * @throws EEXIST if the name already exists.
+	 */
 	async symlink(target: string, path: string): Promise<void> {
 		const full = await this.#path(path);
 		await makeUnlessDenied(full, async () => fs.symlink(target, full));
 		await this.#syncParent(path);
 	}
 
-	/** Changes the owner of the name itself, not of what a link points to. */
+	/** Changes the owner with lchown(2). */
 	async chown(path: string, uid: number, gid: number): Promise<void> {
 		await fs.lchown(await this.#path(path), uid, gid);
 	}
 
-	/** Removes a file or an empty directory, or a whole tree. @returns false when there was none */
+	/**
+	 * Removes a file or an empty directory, or a whole tree with `recursive`.
+	 * @returns false if the name does not exist.
+	 */
 	async remove(path: string, options: {readonly recursive?: boolean} = {}): Promise<boolean> {
 		const full = await this.#path(path);
 		const stat = await lstatOrNull(full);
@@ -503,10 +494,10 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Removes the file or empty directory with this name if its inode number is `ino`. A file is first renamed to a name that users can't
-	 * reach, and checked again there. If another file had taken the name just before, that one gets its name back.
-	 * @param ino 16 hexadecimal digits
-	 * @returns whether it did
+	 * Removes a file or empty directory only if its inode number is `ino`. A file is first renamed to a name that users
+	 * cannot reach and checked again there. If another file has just replaced it, that file gets its name back.
+	 * @param ino 16 hexadecimal digits.
+	 * @returns Whether the file was removed.
 	 */
 	async removeIfSame(path: Uint8Array, ino: string): Promise<boolean> {
 		const name = componentsOf(path).at(-1) ?? DOT;
@@ -522,10 +513,10 @@ export class BackingDirectory {
 			await fs.rename(place, aside);
 			const same = await isIt(root, asideName);
 			try {
-				// EEXIST: a third file has the name by now, so the one that was moved aside counts as replaced, and is removed.
+				// EEXIST: a third file has the name by now, so the file moved aside counts as replaced and is removed.
 				if (!same) await unless(['EEXIST'], fs.link(aside, place));
 			} catch (error) {
-				// A directory that has just got the name can't be linked.
+				// link(2) fails if a directory has just taken the name.
 				if (isCode(error, 'EPERM') && (await succeeds(fs.rename(aside, place)))) return false;
 				throw error;
 			}
@@ -536,9 +527,9 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Gives something a name that nothing else has, durably; may be repeated after it was cut off. By link(2), and for a
-	 * directory by mkdir(2), as GlusterFS has no RENAME_NOREPLACE.
-	 * @returns false when there is something else of that name; nothing was changed then
+	 * Renames durably without replacing the target. Can be retried after an interruption.
+	 * GlusterFS has no RENAME_NOREPLACE, so the target is reserved with link(2), or with mkdir(2) for a directory.
+	 * @returns false if the target exists; nothing is changed in that case.
 	 */
 	async moveNew(from: string, to: string): Promise<boolean> {
 		const [source, target] = [await this.#path(from), await this.#path(to)];
@@ -549,13 +540,14 @@ export class BackingDirectory {
 		return true;
 	}
 
-	/** @returns null when the file has no such attribute */
+	/** Reads an extended attribute with lgetxattr(2). Returns null if it is not set. */
 	async getxattr(path: string, name: string): Promise<Buffer | null> {
 		const value = Buffer.alloc(XATTR_SIZE_MAX);
 		const size = await pooled.lgetxattr(cstring(await this.#path(path)), cstring(name), value, value.length);
 		return size === -ERRNO.ENODATA ? null : value.subarray(0, orThrow(size, `getxattr ${name} of ${path}`));
 	}
 
+	/** Sets an extended attribute with lsetxattr(2). */
 	async setxattr(path: string, name: string, value: Uint8Array): Promise<void> {
 		const result = await pooled.lsetxattr(
 			cstring(await this.#path(path)),
@@ -568,11 +560,11 @@ export class BackingDirectory {
 	}
 
 	/**
-	 * Keeps the contents of regular files of at most `maxBytes` in `directory`, under the SHA-256 of their bytes: what is
-	 * there already is not written again.
-	 * @param limitMs when to end; the first one is kept in any case
-	 * @returns for the first paths, as many as there was time for; null where there is no such file, it is larger, can't be read, or was
-	 * changed while it was read
+	 * Archives the contents of regular files in `directory`, named by their SHA-256. Existing contents are not written
+	 * again.
+	 * @param limitMs Time budget. The first file is always processed.
+	 * @returns One result for each path processed in time. It is null if the file is missing, unreadable, larger than
+	 *   `maxBytes`, or changed while it was read.
 	 */
 	async keep(
 		paths: readonly Uint8Array[],
@@ -587,7 +579,7 @@ export class BackingDirectory {
 			try {
 				kept.push(await this.#keepOne(path, directory, maxBytes));
 			} catch (error) {
-				// The caller gets what was kept so far, and this error when it asks for the rest.
+				// Return the results so far. The caller gets this error when it requests the remaining paths.
 				if (kept.length > 0) break;
 				throw error;
 			}
@@ -601,20 +593,20 @@ export class BackingDirectory {
 		const {content, ...state} = found;
 		const hash = createHash('sha256').update(content).digest('hex');
 		const full = await this.#path(`${directory}/${hash}`);
-		// Written in place: a temporary name would mean twice as many changes on all servers. A file that was cut off is shorter, so it is
-		// written again here, and readers compare the content with the hash in the name.
+		// Write in place, since a temporary name would double the changes on all servers. An interrupted write leaves a
+		// shorter file, which is rewritten here, and readers verify the content against the hash.
 		if ((await orNull(fs.stat(full)))?.size !== content.length)
 			await writeOver(full, content, 0o600, await this.#isNewContent(directory, hash));
 		return {...state, hash};
 	}
 
-	/** Lists the directory of contents once: it may have 15,000 names, and only this node makes files there. */
+	/** Lists the object directory only once: it may hold 15,000 names, and only this node creates files in it. */
 	async #isNewContent(directory: string, name: string): Promise<boolean> {
 		if (this.#contents?.directory !== directory || this.#contents.names.size > CONTENTS_MAX)
 			this.#contents = {directory, names: new Set(await fs.readdir(await this.#path(directory)))};
 		const {names} = this.#contents;
 		const isNew = !names.has(name);
-		// Before the file is made: when that fails half-way, the next attempt looks for it.
+		// Add the name before creating the file, so that a retry after a partial failure checks whether it exists.
 		names.add(name);
 		return isNew;
 	}
@@ -631,16 +623,16 @@ export class BackingDirectory {
 			const stamp = stampFrom(this.#attributes, state);
 			if ((state.mode & S_IFMT) !== S_IFREG || state.size > maxBytes) return null;
 			const content = await readWhole(fd, maxBytes, 'the file');
-			// Content with the time of another one would be worse than none; the change itself has it kept later.
+			// A version with the wrong timestamp is worse than none. The concurrent change triggers its own archiving.
 			if (!(await look()) || stampFrom(this.#attributes, stateFrom(this.#attributes)) !== stamp) return null;
 			return {...state, size: content.length, changedMs: changedMsFrom(this.#attributes), content};
 		});
 	}
 
 	/**
-	 * Takes a lock on a file (made when missing), which excludes every other holder, on other nodes too. It is held until
-	 * `unlock`, the end of this backing or of the process.
-	 * @returns false when somebody else has it; true also when this backing has it already
+	 * Takes a cluster-wide exclusive lock on a file, and creates the file if needed. The lock is held until `unlock`, or
+	 * until this backing is closed or the process exits.
+	 * @returns false if the lock is held elsewhere; true if it was acquired or this backing already holds it.
 	 */
 	async tryLock(path: string): Promise<boolean> {
 		if (this.#locks.has(path)) return true;
@@ -652,7 +644,7 @@ export class BackingDirectory {
 		return !isTaken && orThrow(result, `lock ${path}`) >= 0;
 	}
 
-	/** @returns false when this backing did not have that lock */
+	/** Releases a lock taken by `tryLock`. Returns false if this backing does not hold it. */
 	async unlock(path: string): Promise<boolean> {
 		const fd = this.#locks.get(path);
 		if (fd === undefined) return false;
@@ -661,51 +653,10 @@ export class BackingDirectory {
 		return true;
 	}
 
-	// From here on for a mount of a single brick: how its copy of a file is, and what repairs it.
-
 	/**
-	 * How the file of that path (bytes) is on this brick; its content is read.
-	 * @param changelogs names of attributes: `trusted.afr.cfs-<uuid>`
-	 * @returns null when it has none
-	 */
-	async copyOf(path: Uint8Array, changelogs: readonly string[]): Promise<CopyOfFile | null> {
-		return this.#at(path, async place => {
-			const stat = await lstatOrNull(place);
-			if (stat === null) return null;
-			const [content, attributes] = [await contentOf(place, stat), await attributesOf(place, stat)];
-			const values: Array<string | null> = [];
-			for (const name of changelogs)
-				values.push((await attributeOf(place, Buffer.from(name)))?.toString('hex') ?? null);
-			return {
-				ino: inoText(stat.ino),
-				size: Number(stat.size),
-				mtimeSec: Number(stat.mtimeNs / 1_000_000_000n),
-				mtimeNsec: Number(stat.mtimeNs % 1_000_000_000n),
-				mode: Number(stat.mode),
-				uid: Number(stat.uid),
-				gid: Number(stat.gid),
-				content,
-				attributes,
-				changelogs: values,
-			};
-		});
-	}
-
-	/** Lists a directory of this brick; null when there is no such directory. */
-	async namedFiles(path: Uint8Array): Promise<NamedFile[] | null> {
-		return this.#beneath(path, DIRECTORY, async fd => {
-			const files: NamedFile[] = [];
-			for (const name of await fs.readdir(`/proc/self/fd/${fd}`, {encoding: 'buffer'})) {
-				const stat = await lstatOrNull(pathIn(fd, name));
-				if (stat !== null) files.push({name, ino: inoText(stat.ino)});
-			}
-			return files;
-		});
-	}
-
-	/**
-	 * Looks names up: AFR heals a name that only some servers have when that is done.
-	 * @returns those that it can't heal, since they lead to different files on the servers
+	 * Looks up names, which makes AFR heal those that exist on only some bricks.
+	 * @returns The names that AFR cannot heal because they refer to different files; null if the directory does not
+	 *   exist.
 	 */
 	async lookUp(directory: Uint8Array, names: readonly Uint8Array[]): Promise<Uint8Array[] | null> {
 		return this.#beneath(directory, DIRECTORY, async fd => {
@@ -715,61 +666,7 @@ export class BackingDirectory {
 		});
 	}
 
-	/**
-	 * Sets one number in a changelog of this brick's copy, if it is still that file: a user may have put another one in its place.
-	 * @param place where it is, in bytes
-	 */
-	async setChangelog(
-		path: Uint8Array,
-		ino: string,
-		name: string,
-		place: number,
-		count: number,
-	): Promise<void> {
-		const done = await this.#at(path, async full => {
-			if (!(await hasIno(full, ino))) return 0;
-			const value = Buffer.alloc(CHANGELOG_BYTES);
-			await pooled.lgetxattr(cstring(full), cstring(name), value, value.length);
-			value.writeUInt32BE(count, place);
-			return pooled.lsetxattr(cstring(full), cstring(name), value, value.length, 0);
-		});
-		if (done === null) throw systemError('ENOENT', 'the copy is gone');
-		orThrow(done, `setxattr ${name}`);
-	}
-
-	/**
-	 * Removes this brick's copy with all that is in it, if it is still that file: another one has come there by a heal.
-	 * @returns whether it was there
-	 */
-	async removeCopy(path: Uint8Array, ino: string): Promise<boolean> {
-		const isRemoved = await this.#at(path, async place => {
-			if (!(await hasIno(place, ino))) return false;
-			await removeTree(place);
-			return true;
-		});
-		return isRemoved ?? false;
-	}
-
-	/**
-	 * Renames another file of this brick to the copy's name, if that is still the copy.
-	 * @returns whether it was
-	 */
-	async replaceCopy(path: Uint8Array, ino: string, by: Uint8Array): Promise<boolean> {
-		const isReplaced = await this.#at(path, async place => {
-			if (!(await hasIno(place, ino))) return false;
-			await this.#at(by, async other => fs.rename(other, place));
-			return true;
-		});
-		return isReplaced ?? false;
-	}
-
-	/** Runs `use` with a path to the name itself, in a directory that no symbolic link leads to; null when there is none. */
-	async #at<T>(path: Uint8Array, use: (place: Buffer) => Promise<T>): Promise<T | null> {
-		const name = path.length === 0 ? DOT : path.subarray(path.lastIndexOf(SLASH) + 1);
-		return this.#beneath(parentOf(path), DIRECTORY, async fd => use(pathIn(fd, name)));
-	}
-
-	/** Releases locks and the root. Never rejects. */
+	/** Releases the locks and closes all descriptors. Never rejects. */
 	async close(): Promise<void> {
 		await this.#growing.close();
 		for (const fd of this.#locks.values()) await pooled.close(fd);

@@ -1,7 +1,6 @@
-/** The building blocks of a backing's calls: small file operations that give expected errors as values, and files that are kept open. */
-import {createHash} from 'node:crypto';
+/** File helpers for the calls of a backing. Expected errors are returned as values. */
 import * as fs from 'node:fs';
-import {link, lstat, mkdir, readdir, readlink, rename, rmdir, unlink} from 'node:fs/promises';
+import {link, lstat, mkdir, readdir, rename, rmdir, unlink} from 'node:fs/promises';
 import {basename, dirname} from 'node:path';
 import {promisify} from 'node:util';
 import {ERRNO, errnoName, isCode, systemError} from '../posix/errno.ts';
@@ -9,11 +8,10 @@ import {close as closeAtOnce, dup, O} from '../posix/files.ts';
 import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {ATTEMPTS} from './open-or-create.ts';
 import * as pooled from '../posix/pooled.ts';
-import {XATTR_SIZE_MAX} from '../posix/xattr.ts';
 import {componentsOf, SLASH} from './beneath.ts';
 
 const CHUNK_BYTES = 65_536;
-/** Less than half of Node's pool, from which such buffers are cut. */
+/** Less than half of `Buffer.poolSize`, so that the buffer is allocated from Node's pool. */
 const FIRST_CHUNK_BYTES = 2048;
 
 export const fstat = promisify(fs.fstat);
@@ -22,7 +20,11 @@ const fchmod = promisify(fs.fchmod);
 const read = promisify(fs.read);
 const write = promisify(fs.write);
 
-/** @param at null: where the descriptor stands. @returns how many bytes were read; 0 at the end */
+/**
+ * Reads once into a buffer.
+ * @param offset null reads at the file position.
+ * @returns The number of bytes read; 0 at the end of the file.
+ */
 export const readInto = async (fd: number, into: Buffer, at: number | null): Promise<number> =>
 	(await read(fd, into, 0, into.length, at)).bytesRead;
 
@@ -30,54 +32,71 @@ const writeAll = async (fd: number, data: Uint8Array): Promise<void> => {
 	for (let at = 0; at < data.length;) at += (await write(fd, data, at)).bytesWritten;
 };
 
-/** @returns the result of a pooled system call. @throws the system error when that is a negative errno */
+/**
+ * Passes a non-negative system call result through.
+ * @param operation Describes the call in the error message.
+ * @throws The system error if `result` is a negative errno.
+ */
 export const orThrow = (result: number, what: string): number => {
 	if (result < 0) throw systemError(errnoName(result), what);
 	return result;
 };
 
-// Descriptors are not opened or closed by node:fs: it lacks openat(2), and in a worker it keeps a list of those that it has opened.
+/**
+ * Opens a file with O_CLOEXEC, or throws the system error.
+ * This bypasses node:fs, which lacks openat(2) and, in a worker, tracks the descriptors that it has opened.
+ */
 export const open = async (path: string | Buffer, flags: number, mode = 0): Promise<number> =>
 	orThrow(await pooled.openat(AT_FDCWD, cstring(path), flags | O.CLOEXEC, mode), `open '${path.toString()}'`);
+
+/** Closes a descriptor, or throws the system error. */
 export const close = async (fd: number): Promise<void> => void orThrow(await pooled.close(fd), 'close');
 
-/** @returns what the call gives; null after one of these errors */
+/** Resolves to the result of `call`, or to null if it fails with one of `codes`. */
 const nullAfter = async <T>(codes: readonly string[], call: Promise<T>): Promise<T | null> =>
 	call.catch((error: unknown) => {
 		if (isCode(error, ...codes)) return null;
 		throw error;
 	});
 
-/** @returns what the call gives; null when the file does not exist */
+/** Resolves to the result of `call`, or to null if it fails with ENOENT or ENOTDIR. */
 export const orNull = async <T>(call: Promise<T>): Promise<T | null> =>
 	nullAfter(['ENOENT', 'ENOTDIR'], call);
 
-/** @returns whether the call has succeeded; false after one of these errors */
+/** Runs lstat(2) with bigint fields. Returns null if the name does not exist. */
+export const lstatOrNull = async (path: string | Buffer): Promise<fs.BigIntStats | null> =>
+	orNull(lstat(path, {bigint: true}));
+
+/** Formats an inode number as 16 hexadecimal digits. */
+export const formatIno = (ino: bigint): string => BigInt.asUintN(64, ino).toString(16).padStart(16, '0');
+
+/** Returns a path to a name in an open directory. */
+export const pathIn = (directory: number, name: Uint8Array): Buffer =>
+	Buffer.concat([Buffer.from(`/proc/self/fd/${directory}/`), name]);
+/** Resolves to true if `call` succeeds, and to false if it fails with one of `codes`. Rethrows other errors. */
 export const unless = async (codes: readonly string[], call: Promise<unknown>): Promise<boolean> =>
 	(await nullAfter(codes, call)) !== null;
 
-/** @returns whether the call has succeeded, whatever else its error is */
+/** Resolves to whether `call` succeeds. Never rejects. */
 export const succeeds = async (call: Promise<unknown>): Promise<boolean> =>
 	call.then(
 		() => true,
 		() => false,
 	);
 
-/** Errors of one file, not of the mount: split brain (EIO), a socket (ENXIO), a device (EACCES, since the mount is `nodev`). */
+/**
+ * Errors that concern one file, not the mount: split brain (EIO), a socket (ENXIO), a device (EACCES, due to `nodev`).
+ */
 const OF_ONE_FILE = ['EIO', 'ENXIO', 'EACCES'];
 
-/**
- * One file that can't be read must not end a look at many.
- * @returns null then
- */
+/** Resolves to null if `call` fails for reasons specific to one file, so that this file does not abort a batch. */
 export const unlessBroken = async <T>(look: Promise<T | null>): Promise<T | null> =>
 	nullAfter(OF_ONE_FILE, look);
 
 /**
- * Opens what the path names, as `ResolvedPath` finds it: every part but the last is a directory of the tree itself.
- * @param root an open directory
- * @param path from there, as bytes
- * @returns a descriptor or a negative errno
+ * Opens a path without following symbolic links in its parent components, like `ResolvedPath`.
+ * @param root Descriptor of the directory that `path` is relative to.
+ * @returns A descriptor, or a negative errno.
  */
 export const openBeneath = async (root: number, path: Uint8Array, flags: number): Promise<number> => {
 	const parts = componentsOf(path);
@@ -85,7 +104,7 @@ export const openBeneath = async (root: number, path: Uint8Array, flags: number)
 	for (const [i, part] of (parts.length === 0 ? ['.'] : parts).entries()) {
 		const how = i >= parts.length - 1 ? flags : O.PATH | O.DIRECTORY | O.NOFOLLOW;
 		const next = await pooled.openat(directory, cstring(part), how | O.CLOEXEC, 0);
-		// With O_PATH the filesystem is not asked.
+		// Closing an O_PATH descriptor does not call into the filesystem.
 		if (directory !== root) closeAtOnce(directory);
 		if (next < 0) return next;
 		directory = next;
@@ -94,8 +113,30 @@ export const openBeneath = async (root: number, path: Uint8Array, flags: number)
 };
 
 /**
- * Creates a file under a name, unless the directory lists one that GlusterFS does not find: then some servers would get a second file.
- * (docs/adr/0076) Throws ENOTCONN in that case, as any use of the name does while too few servers have the file.
+ * Opens a path with `openBeneath`, passes the descriptor to `use`, and closes it.
+ * @returns null if the path does not exist.
+ * @throws Any other system error from the open.
+ */
+export const withBeneath = async <T>(
+	root: number,
+	path: Uint8Array,
+	flags: number,
+	use: (fd: number) => Promise<T>,
+): Promise<T | null> => {
+	const fd = await openBeneath(root, path, flags);
+	if (isMissing(fd)) return null;
+	orThrow(fd, Buffer.from(path).toString());
+	try {
+		return await use(fd);
+	} finally {
+		if ((flags & O.PATH) === 0) await pooled.close(fd);
+		else closeAtOnce(fd);
+	}
+};
+/**
+ * Runs `create` unless the lookup of `path` gives a spurious ENOENT, that is, the directory lists the name. Creating
+ * the file then would put a second file on some servers (ADR-0076).
+ * @throws ENOTCONN in that case, like any other access while too few servers have the file.
  */
 export const makeUnlessDenied = async <T>(path: string, make: () => Promise<T>): Promise<T> => {
 	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
@@ -107,7 +148,11 @@ export const makeUnlessDenied = async <T>(path: string, make: () => Promise<T>):
 	throw systemError('ENOTCONN', `too few servers have '${path}'`);
 };
 
-/** As `openOrCreate`: opens a file, which is made with `mode` when missing. @param flags without O_CREAT */
+/**
+ * Opens a file, and creates it with `mode` if it is missing. The asynchronous counterpart of `openOrCreate`.
+ * @param flags Without O_CREAT.
+ * @throws The system error; ENOTCONN as `createGuarded`; EEXIST if the file keeps being created and removed.
+ */
 export const openExistingOrNew = async (path: string, flags: number, mode: number): Promise<number> => {
 	const make = async (): Promise<number> => open(path, flags | O.CREAT | O.EXCL, mode);
 	for (let attempt = 1; attempt <= ATTEMPTS; attempt++) {
@@ -116,10 +161,10 @@ export const openExistingOrNew = async (path: string, flags: number, mode: numbe
 			(await nullAfter(['EEXIST'], makeUnlessDenied(path, make)));
 		if (fd !== null) return fd;
 	}
-	throw systemError('EEXIST', `open '${path}': it comes and goes`);
+	throw systemError('EEXIST', `open '${path}': the file keeps being created and removed`);
 };
 
-/** Closes the file when `use` has ended. */
+/** Passes a descriptor to `use` and closes it afterwards. */
 export const withDescriptor = async <T>(
 	opened: Promise<number>,
 	use: (fd: number) => Promise<T>,
@@ -132,7 +177,11 @@ export const withDescriptor = async <T>(
 	}
 };
 
-/** Throws EFBIG when there are more bytes, EINVAL when it is no regular file. */
+/**
+ * Reads an open file to its end.
+ * @param path Used in error messages only.
+ * @throws EFBIG if the file is longer than `maxBytes`; EINVAL if it is not a regular file.
+ */
 export const readWhole = async (fd: number, maxBytes: number, path: string): Promise<Buffer> => {
 	const stat = await fstat(fd);
 	if (!stat.isFile()) throw systemError('EINVAL', `not a regular file: ${path}`);
@@ -146,14 +195,14 @@ export const readWhole = async (fd: number, maxBytes: number, path: string): Pro
 		total += n;
 		if (total > maxBytes) throw systemError('EFBIG', `longer than ${maxBytes} bytes: ${path}`);
 		chunks.push(chunk.subarray(0, n));
-		// The next read would ask the servers only to find the end. Files in `.meta` have the size 0.
+		// Skip the read that would only find the end of the file. Files in `.meta` report size 0.
 		if (stat.size > 0 && total >= stat.size && n < chunk.length) return Buffer.concat(chunks);
 	}
 };
 
 /**
- * Creates a file, or replaces its content. Readers may see a part of it, and it is not synced.
- * @param isNew whether the caller knows that there is no such file, which otherwise takes a listing of the directory
+ * Creates or overwrites a file. Neither atomic nor synced.
+ * @param isNew Set if the file is known not to exist, which saves listing the directory.
  */
 export const writeOver = async (
 	path: string,
@@ -176,15 +225,15 @@ export const writeNew = async (path: string, data: string | Uint8Array, mode: nu
 		await fsync(fd);
 	});
 
-/** As `makeUnlessDenied`. @returns false when something has that name */
+/** Like `createGuarded`, but returns false on EEXIST. */
 export const makeUnlessTaken = async (path: string, make: () => Promise<unknown>): Promise<boolean> =>
 	unless(['EEXIST'], makeUnlessDenied(path, make));
 
-/** Gives a file or symbolic link its name by link(2). @returns false when something else has that name */
+/** Renames a file or symbolic link with link(2) and unlink(2). Returns false if another file has the target name. */
 export const moveLink = async (source: string, target: string): Promise<boolean> => {
 	if (!(await makeUnlessTaken(target, async () => link(source, target)))) {
 		const [ours, found] = [await lstat(source, {bigint: true}), await lstat(target, {bigint: true})];
-		// The same file: an earlier attempt was cut off in between.
+		// If both are the same file, an earlier attempt was interrupted before the unlink.
 		if (ours.ino !== found.ino) return false;
 	}
 	await unlink(source);
@@ -195,19 +244,19 @@ export const moveLink = async (source: string, target: string): Promise<boolean>
 const CLAIMED = 0o000;
 
 /**
- * Renames a directory to a free name: an empty one reserves it, and rename(2) replaces that.
- * @returns false when something else has the name
+ * Renames a directory without replacing the target: an empty directory reserves the name, and rename(2) replaces it.
+ * @returns false if the target exists.
  */
 export const moveDirectory = async (source: string, target: string): Promise<boolean> => {
 	if (!(await makeUnlessTaken(target, async () => mkdir(target, {mode: CLAIMED})))) {
 		const found = await lstat(target);
-		// An earlier attempt has reserved the name and was cut off. rename(2) makes sure that the directory is empty.
+		// An interrupted attempt may have reserved the name. rename(2) verifies that the directory is empty.
 		if (!found.isDirectory() || (found.mode & 0o7777) !== CLAIMED) return false;
 	}
 	return unless(['ENOTEMPTY', 'EEXIST'], rename(source, target));
 };
 
-/** Removes what has that name, with all that is in it. One name after the other: `rm` of node:fs would fill the pool with calls that may hang. */
+/** Removes a tree, one name at a time: `rm` from node:fs would fill libuv's pool with calls that may hang. */
 export const removeTree = async (path: Buffer): Promise<void> => {
 	const stat = await orNull(lstat(path));
 	if (stat?.isDirectory() === true)
@@ -216,54 +265,11 @@ export const removeTree = async (path: Buffer): Promise<void> => {
 	if (stat !== null) await orNull(stat.isDirectory() ? rmdir(path) : unlink(path));
 };
 
-/** Whether the file does not exist, or the path leads through something that is no directory, such as a symbolic link. */
+/** Whether a negative errno means that the file does not exist, or that a parent is not a directory. */
 export const isMissing = (errno: number): boolean =>
 	errno === -ERRNO.ENOENT || errno === -ERRNO.ENOTDIR || errno === -ERRNO.ELOOP || errno === -ERRNO.ESTALE;
 
-const HASHED_AT_ONCE_BYTES = 1 << 20;
-/** Attributes that users may set; the other namespaces belong to GlusterFS and the kernel. */
-const OF_USERS = /^(user|security)\./;
-
-const isGone = (result: number): boolean => result === -ERRNO.ENODATA || result === -ERRNO.ENOENT;
-
-/** An extended attribute; null when there is none, or no such file. */
-export const attributeOf = async (place: Buffer, name: Buffer): Promise<Buffer | null> => {
-	const into = Buffer.alloc(XATTR_SIZE_MAX);
-	const size = await pooled.lgetxattr(cstring(place), cstring(name), into, into.length);
-	return isGone(size) ? null : into.subarray(0, orThrow(size, `getxattr ${name.toString()}`));
-};
-
-/** SHA-256 of the content of a file or the target of a symbolic link; for a directory or a device, its type. */
-export const contentOf = async (place: Buffer, stat: fs.BigIntStats): Promise<string> => {
-	const hash = createHash('sha256');
-	if (stat.isSymbolicLink()) hash.update(await readlink(place, {encoding: 'buffer'}));
-	else if (!stat.isFile()) return `${stat.mode >> 12n}:${stat.rdev}`;
-	else {
-		const chunk = Buffer.allocUnsafe(HASHED_AT_ONCE_BYTES);
-		await withDescriptor(open(place, O.RDONLY | O.NOFOLLOW | O.NONBLOCK), async fd => {
-			for (let n = 1; n > 0;) {
-				n = await readInto(fd, chunk, null);
-				hash.update(chunk.subarray(0, n));
-			}
-		});
-	}
-	return hash.digest('hex');
-};
-
-/** SHA-256 of mode, owner and extended attributes of users. */
-export const attributesOf = async (place: Buffer, stat: fs.BigIntStats): Promise<string> => {
-	const hash = createHash('sha256').update(`${stat.mode} ${stat.uid} ${stat.gid}`);
-	const names = Buffer.alloc(XATTR_SIZE_MAX);
-	const size = orThrow(await pooled.llistxattr(cstring(place), names, names.length), 'listxattr');
-	for (const name of names.toString('latin1', 0, size).split('\0').sort()) {
-		if (!OF_USERS.test(name)) continue;
-		const value = await attributeOf(place, Buffer.from(name, 'latin1'));
-		hash.update(`\0${name}\0`, 'latin1').update(value ?? '');
-	}
-	return hash.digest('hex');
-};
-
-/** The directories of these paths, each with the indexes of its paths. A character stands for a byte. */
+/** Groups Latin-1 paths by directory. Returns the indexes into `paths` for each directory. */
 export const byDirectory = (paths: readonly string[]): ReadonlyMap<string, readonly number[]> => {
 	const found = new Map<string, number[]>();
 	for (const [i, path] of paths.entries()) {
@@ -278,15 +284,16 @@ export const byDirectory = (paths: readonly string[]): ReadonlyMap<string, reado
 /** Enough for a journal and an index. */
 const OPEN_MAX = 2;
 
-/** Files that grow at their end and are kept open: over GlusterFS, opening a file costs as much as writing to it. */
+/** Appends to files and keeps them open, because opening a file over GlusterFS costs as much as writing to it. */
 export class GrowingFiles {
-	/** Descriptors by path; the one used last is at the end. */
+	/** Descriptors by path, least recently used first. */
 	readonly #open = new Map<string, number>();
 
 	/**
-	 * Appends bytes to a file, which is created with `mode` if missing. It is not synced: as after any write(2) and close(2), the servers
-	 * have the data.
-	 * @returns the file's size afterwards
+	 * Appends to a file, and creates it with `mode` if needed. Does not sync, but the servers have the data afterwards,
+	 * as after write(2) and close(2).
+	 * @returns The new size of the file in bytes.
+	 * @throws The system error; ESTALE if the file is removed during the write.
 	 */
 	async append(path: string, data: Uint8Array, mode: number): Promise<number> {
 		const kept = this.#open.get(path);
@@ -296,7 +303,7 @@ export class GrowingFiles {
 		if (this.#open.size > OPEN_MAX) await this.#close(this.#open.keys().next().value!);
 		try {
 			await writeAll(fd, data);
-			// FUSE sends FLUSH at the close of each descriptor.
+			// Closing a duplicate makes FUSE send FLUSH.
 			await close(orThrow(dup(fd), `dup '${path}'`));
 			const {size, nlink} = await fstat(fd);
 			if (nlink > 0) return size;
@@ -304,12 +311,13 @@ export class GrowingFiles {
 			await this.#close(path);
 			throw error;
 		}
-		// The file was removed or replaced, and the data with it.
+		// The file was removed or replaced, so the data went with it.
 		await this.#close(path);
-		if (kept === undefined) throw systemError('ESTALE', `removed while it was written: ${path}`);
+		if (kept === undefined) throw systemError('ESTALE', `removed during a write: ${path}`);
 		return this.append(path, data, mode);
 	}
 
+	/** Closes all cached descriptors. */
 	async close(): Promise<void> {
 		for (const path of this.#open.keys()) await this.#close(path);
 	}

@@ -1,18 +1,18 @@
 /**
- * Opens a file that may be missing, and creates it only when the directory's listing lacks it, too.
- * GlusterFS can answer a lookup with ENOENT although the file exists, while fewer servers than a quorum have it. Creating it would make a
- * second file on the other servers, and later writes would be lost or fail. A listing comes from a server that has missed nothing.
- * (docs/adr/0076)
+ * Opens a file that may be missing, and creates it only if the directory listing also lacks it.
+ * GlusterFS can return ENOENT for a file that exists on fewer servers than a quorum. Creating it would put a second
+ * file on the other servers, and later writes would be lost or fail. A listing is reliable because it comes from an
+ * up-to-date server (ADR-0076).
  */
 import {readdirSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
 import {ERRNO} from '../posix/errno.ts';
 import {O} from '../posix/files.ts';
 
-/** For names that come and go between two looks. */
+/** Number of tries for a name that is created or removed between lookup and listing. */
 export const ATTEMPTS = 8;
 
-/** @returns whether the directory lists the name, or a negative errno; a missing directory lists nothing */
+/** Returns whether a directory lists a name, or a negative errno. A missing directory lists nothing. */
 export const isListed = (directory: string, name: Buffer): boolean | number => {
 	try {
 		return readdirSync(directory, {encoding: 'buffer'}).some(each => each.equals(name));
@@ -23,9 +23,10 @@ export const isListed = (directory: string, name: Buffer): boolean | number => {
 };
 
 /**
- * @param path of the file, for the listing
- * @param open opens the file with these further flags, and returns a descriptor or a negative errno
- * @returns the last result of `open`; -ENOTCONN when the file exists, but too few servers have it
+ * Opens a file, and creates it if both lookup and listing show that it is missing.
+ * @param path The file's path, used to list its directory.
+ * @param open Opens the file with these additional flags; returns a descriptor or a negative errno.
+ * @returns The last result of `open`, or -ENOTCONN if the file exists on too few servers.
  */
 export const openOrCreate = (path: string, open: (flags: number) => number): number => {
 	let result = -ERRNO.ENOENT;
@@ -34,7 +35,7 @@ export const openOrCreate = (path: string, open: (flags: number) => number): num
 		if (found !== -ERRNO.ENOENT) return found;
 		const listed = isListed(dirname(path), Buffer.from(basename(path)));
 		if (typeof listed === 'number') return listed;
-		// The usual error for such a file.
+		// ENOTCONN is what GlusterFS usually returns for such a file.
 		result = listed ? -ERRNO.ENOTCONN : open(O.CREAT | O.EXCL);
 		if (!listed && result !== -ERRNO.EEXIST) return result;
 	}

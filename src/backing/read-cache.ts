@@ -1,12 +1,13 @@
-/** Detects from attributes whether a file has changed, and keeps the results for files that have not. */
+/** Detects file changes from attributes, and caches read results for unchanged files. */
 import {type StateOfFile, STATX} from '../posix/statx.ts';
 
 const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 
 /**
- * A text that differs for each state of a file: each change moves the ctime, which no user can set. The ctime of a directory changes with
- * every name in it, so it is left out.
+ * Returns a string that changes with every change to a file, because it includes the ctime, which users cannot set. A
+ * directory's stamp omits the ctime, which changes with every entry.
+ * @param attributes A `struct statx`.
  */
 export const stampFrom = (
 	attributes: Buffer,
@@ -24,17 +25,17 @@ export const stampFrom = (
 			]
 	).join(' ');
 
-/** When the file or its attributes were last changed, ms since 1970. */
+/** Returns the ctime of a `struct statx`, in ms since the epoch. */
 export const changedMsFrom = (attributes: Buffer): number =>
 	Number(attributes.readBigInt64LE(STATX.ctimeSec)) * 1000 +
 	Math.floor(attributes.readUInt32LE(STATX.ctimeNsec) / 1_000_000);
 
-/** A file that was changed less than this ago may change again without a new time stamp, so it is read again. */
+/** A file changed more recently than this could change again within the same timestamp, so it is not cached. */
 const SETTLED_AFTER_MS = 2000;
-/** Only some small files are read in this way. */
+/** Only a few small files use this cache. */
 const ENTRIES_MAX = 1024;
 
-/** A text that differs for each state of a file, or of the names in a directory. No user can set the ctime. */
+/** Returns a string that changes with every change to a file, or to the entries of a directory. */
 const contentStamp = (attributes: Buffer): string =>
 	[
 		attributes.readBigUInt64LE(STATX.ino),
@@ -45,22 +46,22 @@ const contentStamp = (attributes: Buffer): string =>
 		attributes.readBigUInt64LE(STATX.size),
 	].join(' ');
 
-/** Caches the results for files and directories that are read again and again, most of which never change. */
+/** Caches the contents of files and directories that are polled but rarely change. */
 export class Remembered {
 	readonly #entries = new Map<
 		string,
 		{readonly stamp: string; readonly value: unknown; readonly atMs: number}
 	>();
 
+	/** Drops the cached result for a path. */
 	forget(path: string): void {
 		this.#entries.delete(path);
 	}
 
 	/**
-	 * @param attributes the file's present `struct statx`; undefined when unknown
-	 * @param read reads the file
-	 * @param keepMs after this time the file is read again anyway
-	 * @returns the cached result if the attributes are the same, else a new one
+	 * Returns the cached result if the attributes are unchanged, and otherwise calls `read`.
+	 * @param attributes The file's current `struct statx`; undefined if unknown.
+	 * @param maxAgeMs An older result is discarded even if the attributes match.
 	 */
 	async get<T>(
 		path: string,
@@ -70,13 +71,13 @@ export class Remembered {
 	): Promise<T> {
 		const stamp = attributes && contentStamp(attributes);
 		const known = this.#entries.get(path);
-		// `read` produced it when this path was last asked for.
+		// The cast is safe: `read` produced the cached value for this path.
 		const atMs = performance.now();
 		if (known !== undefined && known.stamp === stamp && atMs - known.atMs < keepMs) return known.value as T;
 		this.#entries.delete(path);
 		const changedMs = Number(attributes?.readBigInt64LE(STATX.ctimeSec) ?? 0n) * 1000;
 		const value = await read();
-		// Attributes of what can't be found: GlusterFS denies it just now, since a server comes or goes (ADR-0076).
+		// Attributes without content indicate a spurious ENOENT while a server connects or disconnects (ADR-0076).
 		const isTrue = stamp !== undefined && value !== null;
 		if (isTrue && this.#entries.size < ENTRIES_MAX && Date.now() - changedMs > SETTLED_AFTER_MS)
 			this.#entries.set(path, {stamp, value, atMs});

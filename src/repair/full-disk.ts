@@ -1,7 +1,7 @@
 /**
- * Stops this node's brick while its disk is full; the loop starts it again when there is room. On a full disk, a brick of GlusterFS 10.3
- * counts the changes under way wrongly (`trusted.afr.dirty` below zero). Because of that count, GlusterFS later merges a server that comes
- * back instead of healing it, and removed files return. (observed; docs/adr/0057)
+ * Stops the local brick while its disk is full; the control loop restarts it once there is space.
+ * On a full disk, a GlusterFS 10.3 brick miscounts transactions (`trusted.afr.dirty` drops below zero). GlusterFS then
+ * merges a returning server instead of healing it, which resurrects deleted files (observed; ADR-0057).
  */
 import {statfsSync} from 'node:fs';
 import {type Node} from '../heal/controller-state.ts';
@@ -9,27 +9,29 @@ import {reasonFor} from '../membership/reasons.ts';
 import {repeat} from '../util/repeat.ts';
 
 const TURNS = {everyMs: 200, share: 5, restMaxMs: 2000};
-/** The same while there is so much room that hardly anything fills the disk within a second. */
+/** Used while so much space is free that the disk can hardly fill up within a second. */
 const SELDOM = {...TURNS, everyMs: 1000};
 const MUCH_BYTES = 4 * 2 ** 30;
-/** Below this the brick is stopped: GlusterFS needs room for some directories of its own, and users' writes need more. */
+/** The brick is stopped below this. GlusterFS needs space for its own directories, and writes need more. */
 const FULL_BYTES = 1 << 20;
-/** From this on the brick is started again. */
+/** The brick may run again from this much free space. */
 const ROOM_BYTES = 8 << 20;
 
 /**
- * Blocks that ext4 keeps back even from root: this many, and of a small disk 2 % (`ext4_calculate_resv_clusters`). XFS keeps about as much.
+ * ext4 reserves this many blocks even from root, or 2 % of a small disk (`ext4_calculate_resv_clusters`). XFS is
+ * similar.
  */
 const KEPT_BLOCKS = 4096;
 const KEPT_SHARE = 0.02;
 
-/** Bytes that root may still use; 0 when no file can be made. */
+/** Returns the bytes still available to root; 0 if there are no free inodes. */
 const freeBytesAt = (directory: string): number => {
 	const {blocks, bfree, bsize, files, ffree} = statfsSync(directory);
 	const kept = Math.min(KEPT_BLOCKS, blocks * KEPT_SHARE);
 	return files > 0 && ffree === 0 ? 0 : Math.max(0, bfree - kept) * bsize;
 };
 
+/** Polls the free space on the brick's disk and maintains the node's `diskFull` flag. */
 export class FullDisk {
 	readonly #node: Node;
 	#end: () => void = () => undefined;
@@ -39,6 +41,7 @@ export class FullDisk {
 		this.#node = node;
 	}
 
+	/** Starts polling. */
 	start(): void {
 		this.#end = repeat(
 			() => (this.#hasMuch ? SELDOM : TURNS),
@@ -46,6 +49,7 @@ export class FullDisk {
 		);
 	}
 
+	/** Stops polling. */
 	stop(): void {
 		this.#end();
 	}
@@ -53,7 +57,7 @@ export class FullDisk {
 	async #turn(): Promise<void> {
 		const node = this.#node;
 		const directory = node.state?.brick?.directory;
-		// A single server can't be healed by others, and its users get ENOSPC.
+		// A single server is never healed by others, so it keeps running and users get ENOSPC.
 		if (directory === undefined || node.state?.set.servers.length === 1) {
 			node.diskFull = false;
 			this.#hasMuch = true;
@@ -63,7 +67,7 @@ export class FullDisk {
 		try {
 			free = freeBytesAt(directory);
 		} catch {
-			// If the brick is lost, its start reports that.
+			// A lost brick is reported when it is started.
 			return;
 		}
 		this.#hasMuch = free >= MUCH_BYTES;
@@ -71,11 +75,10 @@ export class FullDisk {
 			node.diskFull = false;
 			return;
 		}
-		if (!node.diskFull)
-			node.ports.log('the disk of the brick is full: the brick is stopped until there is room');
+		if (!node.diskFull) node.ports.log("the brick's disk is full; stopping the brick until space is freed");
 		node.diskFull = true;
 		node.problems.set('brick', reasonFor.brickFull(directory));
-		// Each time, since a change of the server set may have started the brick. If it does not end, this is tried again.
+		// Stop it on every tick: a change of the server set may have started it, or the last stop may have failed.
 		await node.withBrick(async () => node.ports.bricks.stop()).catch(() => undefined);
 	}
 }

@@ -1,4 +1,4 @@
-/** The description of a version in the quarantine, and the choice of the versions that have to go. Pure. */
+/** The description of a quarantined version, and the retention policy. Pure. */
 import * as z from 'zod';
 import {decodeJson} from '../membership/decode.ts';
 
@@ -10,19 +10,19 @@ const serverSchema = z.object({uuid: z.string().max(64), address: z.string().max
 const itemSchema = z.object({
 	format: z.literal(1),
 	id: z.string().regex(ID),
-	/** When the version was put into the quarantine, ISO 8601. */
+	/** When the version was quarantined, in ISO 8601. */
 	time: z.string().max(64),
-	/** From the root; names that are no UTF-8 escaped as in the audit trail. */
+	/** Relative to the root, escaped as in the audit trail. */
 	path: z.string().max(20_000),
-	/** The path itself: bytes in base64. */
+	/** The exact bytes of the path, in base64. */
 	pathBytes: z.base64(),
 	kind: z.enum(['type', 'gfid', 'data', 'metadata']),
-	/** The server whose version this was. */
+	/** The server that had this version. */
 	lost: serverSchema,
-	/** The server whose version stayed. */
+	/** The server whose version won. */
 	kept: serverSchema,
 	why: z.string().max(4000),
-	/** Version vectors, one line each; null when unknown. */
+	/** Formatted version vectors; null if unknown. */
 	versions: z.object({lost: z.string().nullable(), kept: z.string().nullable()}),
 	type: z.enum(['file', 'directory', 'symlink', 'other']),
 	/** Permission bits. */
@@ -30,23 +30,28 @@ const itemSchema = z.object({
 	uid: z.int().nonnegative(),
 	gid: z.int().nonnegative(),
 	modified: z.string().max(64),
-	/** Of the file; of a directory: 0. */
+	/** Size of the file; 0 for a directory. */
 	size: z.int().nonnegative(),
-	/** Of the archive that holds it. */
+	/** Size of the archive. */
 	bytes: z.int().nonnegative(),
 });
 export type QuarantineItem = z.infer<typeof itemSchema>;
 
-/** @returns undefined when the bytes are no item in this form */
+/** Parses an item's JSON. Returns undefined if it is malformed. */
 export const parseItem = (bytes: Uint8Array): QuarantineItem | undefined => {
 	const decoded = decodeJson(bytes, itemSchema, MAX_BYTES);
 	return decoded.ok ? decoded.value : undefined;
 };
 
 export const ITEM_MAX_BYTES = MAX_BYTES;
+
+/** Whether a string is a well-formed item ID, and therefore safe as a file name. */
 export const isItemId = (text: string): boolean => ID.test(text);
 
-/** @param random four hexadecimal digits */
+/**
+ * Builds an item ID.
+ * @param random Four hexadecimal digits.
+ */
 export const itemId = (now: Date, random: string): string =>
 	`${now.toISOString().replaceAll(/[-:]|\.\d+/g, '')}-${random}`;
 
@@ -56,8 +61,8 @@ export interface QuarantineLimits {
 }
 
 /**
- * The versions that have to go: those that are too old, then the oldest ones until the rest fits. The newest one stays, however large it
- * is.
+ * Returns the IDs of the items to prune: those that are too old, then the oldest until the rest fits. The newest item
+ * is never pruned for its size.
  */
 export const outdatedItems = (
 	items: readonly QuarantineItem[],

@@ -1,6 +1,6 @@
 /**
- * The quarantine: versions that lost in a split brain. Each is first kept on this server's own disk, since the filesystem may be what has
- * to be repaired, and then moved into the machinery's part of the filesystem, where every node finds it.
+ * Stores the versions that lost a split brain. Each is first staged on this server's disk, because the filesystem
+ * itself may need the repair. It is then moved into the internal metadata, where every node can read it.
  */
 import {randomBytes} from 'node:crypto';
 import {
@@ -44,10 +44,10 @@ const syncDirectory = (directory: string): void => {
 	}
 };
 
-/** A socket belongs to the program that listens on it; tar leaves sockets out. */
+/** tar skips sockets, which are useless without the process that listens on them. */
 const isHarmless = (message: string): boolean => /: socket ignored$/.test(message);
 
-/** Keeps a losing version on this server's own disk. */
+/** Stages losing versions on this server's own disk. */
 export class Staging {
 	readonly directory: string;
 
@@ -56,9 +56,10 @@ export class Staging {
 	}
 
 	/**
-	 * Archives files as they are below `root`, with owners, modes, times and attributes. They are on the disk when this returns.
-	 * @param paths each member, as bytes in latin1
-	 * @throws HekafsError HEKAFS_NO_SPACE, HEKAFS_PROGRAM_MISSING; HEKAFS_PROGRAM_FAILED when anything is missing in the archive
+	 * Archives files below `root` with their owners, modes, times and xattrs, and syncs the archive to disk.
+	 * @param paths Every member of the archive, in Latin-1.
+	 * @returns The new item's ID.
+	 * @throws HekafsError HEKAFS_NO_SPACE; HEKAFS_PROGRAM_MISSING; HEKAFS_PROGRAM_FAILED if the archive is incomplete.
 	 */
 	async keep(
 		root: string,
@@ -82,7 +83,7 @@ export class Staging {
 			});
 			const missing = said.split('; ').filter(message => message !== '' && !isHarmless(message));
 			if (missing.length > 0)
-				throw new HekafsError('HEKAFS_PROGRAM_FAILED', `a version can't be kept: ${missing.join('; ')}`);
+				throw new HekafsError('HEKAFS_PROGRAM_FAILED', `cannot quarantine a version: ${missing.join('; ')}`);
 			fsyncSync(fd);
 		} catch (error) {
 			rmSync(archive, {force: true});
@@ -103,13 +104,14 @@ export class Staging {
 		return id;
 	}
 
+	/** Returns the path of a staged item's archive. */
 	archiveOf(id: string): string {
 		return path.join(this.directory, `${id}${ARCHIVE_ENDING}`);
 	}
 
-	/** The versions that still have to be moved into the filesystem, oldest first. */
+	/** Lists the staged items, oldest first. */
 	items(): readonly QuarantineItem[] {
-		// Asked every second, and as a rule there is none: an error costs more than the look.
+		// Polled every second, and the directory rarely exists. This check is cheaper than an exception.
 		if (!existsSync(this.directory)) return [];
 		let names: readonly string[];
 		try {
@@ -122,6 +124,7 @@ export class Staging {
 			.flatMap(name => parseItem(readFileSync(path.join(this.directory, name))) ?? []);
 	}
 
+	/** Removes a staged item, if it exists. */
 	remove(id: string): void {
 		rmSync(path.join(this.directory, `${id}${ITEM_ENDING}`), {force: true});
 		rmSync(this.archiveOf(id), {force: true});
@@ -154,13 +157,15 @@ const removeItem = async (backing: Backing, id: string): Promise<void> => {
 	await backing.call('remove', [archiveOf(id)], limit);
 };
 
-/** The versions in the machinery's part of the filesystem, and those that this server has not moved there yet. */
+/** Manages all quarantined versions: those in the internal metadata, and those still staged on this server. */
 export class Quarantine {
 	readonly #node: Node;
 	readonly #staging: Staging;
 	readonly #limits: QuarantineLimits;
 	#pruneAtMs = 0;
-	/** The items that were too old or too many an hour ago: the clock may be wrong for a moment. */
+	/**
+	 * Items that had already expired an hour ago. Pruning waits for a second check, in case the clock is briefly wrong.
+	 */
 	#outdated: ReadonlySet<string> = new Set();
 
 	constructor(node: Node, staging: Staging, limits: QuarantineLimits) {
@@ -170,22 +175,22 @@ export class Quarantine {
 	}
 
 	/**
-	 * Moves the versions kept on this server's disk into the filesystem, and removes those that are too old or too many. Does nothing while
-	 * writes are refused. Rejects when the filesystem fails; the next turn does the rest.
+	 * Moves staged items into the filesystem and prunes expired ones. Does nothing while writes are refused. Rejects if
+	 * the filesystem fails; the next tick continues.
 	 */
 	async turn(): Promise<void> {
 		const waiting = this.#staging.items();
 		const isToPrune = performance.now() >= this.#pruneAtMs;
 		if (waiting.length === 0 && !isToPrune) return;
 		const {state, generation} = this.#node.ports.gate.view();
-		// Writes only through the mount for which the gate is open (P1).
+		// Write only through the mount for which the gate is open (P1).
 		if (state !== 'open' || generation !== this.#node.current?.generation) return;
 		const backing = this.#backing();
 		for (const item of waiting) {
 			await this.#publish(backing, item);
 			this.#staging.remove(item.id);
 		}
-		// The settings of one node count.
+		// Only the first server prunes, so that one node's settings apply.
 		if (!isToPrune || this.#node.current.set?.servers[0]?.uuid !== this.#node.self) return;
 		const outdated = outdatedItems(await publishedItems(backing), Date.now(), this.#limits);
 		for (const id of outdated) if (this.#outdated.has(id)) await removeItem(backing, id);
@@ -193,7 +198,10 @@ export class Quarantine {
 		this.#pruneAtMs = performance.now() + PRUNE_MS;
 	}
 
-	/** All versions, oldest first, with those that this server has not moved into the filesystem yet. */
+	/**
+	 * Lists all items, including staged ones, oldest first.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem is not mounted.
+	 */
 	async list(): Promise<readonly QuarantineItem[]> {
 		const items = new Map(this.#staging.items().map(item => [item.id, item]));
 		for (const item of await publishedItems(this.#backing())) items.set(item.id, item);
@@ -201,14 +209,14 @@ export class Quarantine {
 	}
 
 	/**
-	 * Passes the archive of a version to `onPiece`, piece by piece.
-	 * @throws HekafsError HEKAFS_REFUSED when there is no such version
+	 * Streams an item's archive to `onChunk`, and returns the item.
+	 * @throws HekafsError HEKAFS_REFUSED if there is no such item; HEKAFS_STATE_INVALID if the archive is truncated.
 	 */
 	async read(id: string, onPiece: (piece: Uint8Array) => void): Promise<QuarantineItem> {
 		const item = (await this.list()).find(each => each.id === id);
 		if (item === undefined)
 			throw new HekafsError('HEKAFS_REFUSED', `there is no '${id}' in the quarantine`, {
-				remedy: 'List what there is with: hfs_config quarantine list',
+				remedy: 'To list the quarantined versions, run: hfs_config quarantine list',
 			});
 		if (this.#staging.items().some(each => each.id === id)) {
 			onPiece(readFileSync(this.#staging.archiveOf(id)));
@@ -217,7 +225,7 @@ export class Quarantine {
 		for (let offset = 0; offset < item.bytes;) {
 			const piece = await this.#backing().call('readAt', [archiveOf(id), offset, CHUNK_BYTES], limit);
 			if (piece === null || piece.length === 0)
-				throw new HekafsError('HEKAFS_STATE_INVALID', `the archive of ${id} is not whole`);
+				throw new HekafsError('HEKAFS_STATE_INVALID', `the archive of ${id} is truncated`);
 			onPiece(piece);
 			offset += piece.length;
 		}
@@ -225,8 +233,8 @@ export class Quarantine {
 	}
 
 	/**
-	 * Removes versions for good.
-	 * @returns how many there were
+	 * Deletes items permanently.
+	 * @returns How many of them existed.
 	 */
 	async purge(ids: readonly string[]): Promise<number> {
 		const known = new Set((await this.list()).map(({id}) => id));
@@ -242,11 +250,11 @@ export class Quarantine {
 		const backing = this.#node.current?.backingOf('quarantine');
 		if (backing !== undefined) return backing;
 		throw new HekafsError('HEKAFS_MOUNT_LOST', 'the config filesystem is not mounted', {
-			remedy: 'Look with: hfs_config status',
+			remedy: 'For details, run: hfs_config status',
 		});
 	}
 
-	/** Writes the description last: without it, a version that was cut off does not count and is written again. */
+	/** Writes the description last, so that an interrupted item is not listed and is written again. */
 	async #publish(backing: Backing, item: QuarantineItem): Promise<void> {
 		for (const path of [MACHINERY.directory, DIRECTORY]) await backing.call('mkdir', [path, 0o700], limit);
 		const archive = archiveOf(item.id);

@@ -1,4 +1,6 @@
-/** Decides when this config server repairs split brain and heals that never end: soon after a sign of it, and one server at a time. */
+/**
+ * Schedules the repair of split brain and stalled heals: soon after the first symptom, and on one server at a time.
+ */
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {BrickLog} from '../gluster/brick-log.ts';
@@ -22,22 +24,23 @@ import {
 } from './split-brain-repair.ts';
 import {describeConflict, describeResolution, namesIn, type SplitBrainPolicy} from './split-brain.ts';
 
-// Notices heals that stay pending: GlusterFS usually heals by itself, but never completes some heals (split-brain-repair.ts).
-
-/** Longer than GlusterFS' self-heal daemon waits between two attempts. */
+/** Longer than the interval between two attempts of GlusterFS' self-heal daemon. */
 export const STALLED_AFTER_MS = 10_000;
-/** Each look costs a mount of each brick. After looks that find nothing, the rests grow up to this: large files take their time. */
+/**
+ * Each check mounts every brick. Checks that find nothing back off up to this, since large files take long to heal.
+ */
 const PATIENCE_MAX_MS = 40_000;
 
+/** Detects heals that stay pending. GlusterFS never completes some of them (split-brain-repair.ts). */
 export class StalledHeals {
 	#least = Infinity;
 	#sinceMs = 0;
 	#patienceMs = STALLED_AFTER_MS;
 
 	/**
-	 * To be called now and then.
-	 * @param pending how many heals there are; undefined when unknown, or while a server is away, without which nothing can be healed
-	 * @returns whether it is time to look for the cause
+	 * Records the current count. Call this periodically.
+	 * @param pending Number of pending heals; undefined if unknown, or while a server is down and cannot be healed.
+	 * @returns Whether the count has not dropped for so long that the cause should be investigated.
 	 */
 	turn(pending: number | undefined, nowMs: number): boolean {
 		if (pending === undefined || pending === 0) {
@@ -53,8 +56,8 @@ export class StalledHeals {
 	}
 
 	/**
-	 * To be called after such a look.
-	 * @param found whether there was something to mend
+	 * Adjusts the backoff after an investigation.
+	 * @param found Whether there was anything to repair.
 	 */
 	looked(found: boolean): void {
 		this.#least = Infinity;
@@ -62,17 +65,17 @@ export class StalledHeals {
 	}
 }
 
-/** Each turn looks only at what is known already; a repair takes a second or two. */
+/** A tick only evaluates known state; a repair takes a second or two. */
 const TURNS = {everyMs: 1000, share: 3, restMaxMs: 10_000};
-/** How long a sign has to last: a heal under way looks the same for a moment. */
+/** How long a symptom must persist, since a heal in progress briefly shows the same. */
 const PATIENCE_MS = 1000;
-/** How much longer each further server waits, so that it repairs only if the one before it can't. */
+/** Extra delay for each further server, so that it repairs only if the previous one cannot. */
 const STAGGER_MS = 4000;
-/** The rest after a repair, in which GlusterFS heals. */
+/** Pause after a repair, during which GlusterFS heals. */
 const HEALING_MS = 4000;
-/** The rest while only the admin can go on. */
+/** Pause while a conflict awaits the admin's choice. */
 const WAITING_MS = 30_000;
-/** How long a choice of the admin waits for other servers, which hold the lock while they look. */
+/** How long the admin's choice waits for the lock, which other servers hold during their checks. */
 const CHOICE_LIMIT_MS = 30_000;
 const CHOICE_POLL_MS = 1000;
 
@@ -88,17 +91,18 @@ export interface RepairScheduleOptions {
 
 /** A repair that would be made now, for `hfs_config plan`. */
 export interface PlannedRepair {
-	/** A stable word. */
+	/** A stable identifier. */
 	readonly name: string;
 	readonly text: string;
 	readonly why: string;
 }
 
+/** Watches for symptoms on this config server and runs the repairs. */
 export class RepairSchedule {
 	readonly #o: RepairScheduleOptions;
 	readonly #repair: SplitBrainRepair;
 	#end: () => void = () => undefined;
-	/** When the present sign of split brain was first seen. */
+	/** When the current symptom of split brain was first seen. */
 	#sinceMs: number | undefined;
 	readonly #stalled = new StalledHeals();
 	#restUntilMs = 0;
@@ -110,24 +114,27 @@ export class RepairSchedule {
 		this.#repair = new SplitBrainRepair({...options, shown: this.#shown});
 	}
 
-	/** A path for people: below the mount point. */
+	/** Formats a path for display, below the mount point. */
 	readonly #shown = (file: string): string =>
 		path.join(this.#o.mountpoint, pathText(Buffer.from(file, 'latin1')));
 
+	/** Starts the background loop. */
 	start(): void {
 		this.#end = repeat(this.#o.node.paced(TURNS, 'the cluster'), async () => this.#turn());
 	}
 
+	/** The quarantine that receives the losing versions. */
 	get quarantine(): Quarantine {
 		return this.#o.quarantine;
 	}
 
+	/** Stops the loop and waits for a running repair. */
 	async stop(): Promise<void> {
 		this.#end();
 		await this.#running;
 	}
 
-	/** The repairs that would be made now, for `hfs_config plan`. */
+	/** Lists the repairs that would be made now, for `hfs_config plan`. */
 	async planned(): Promise<readonly PlannedRepair[]> {
 		const set = this.#mounted();
 		if (set === undefined || !this.#isSuspected()) return [];
@@ -136,18 +143,18 @@ export class RepairSchedule {
 				name: 'resolve-split-brain',
 				text:
 					resolution === undefined
-						? `${describeConflict(this.#shown(file), conflict.kind)}: wait until somebody chooses with: hfs_config heal --keep NODE (${conflict.copies.map(({server}) => namesIn(set)(server)).join(', ')})`
+						? `${describeConflict(this.#shown(file), conflict.kind)}: choose a version with: hfs_config heal --keep NODE (${conflict.copies.map(({server}) => namesIn(set)(server)).join(', ')})`
 						: describeResolution(this.#shown(file), resolution, namesIn(set)),
-				why: 'servers have versions of the file that contradict each other',
+				why: 'the servers have conflicting versions of the file',
 			}),
 		);
 	}
 
 	/**
-	 * Repairs at once.
-	 * @param wanted the server whose copies stay where versions can't decide. Nobody else knows of this choice, so it is tried again while
-	 * another node has the lock.
-	 * @throws HekafsError HEKAFS_BUSY when a choice could not be carried out
+	 * Repairs immediately and returns the conflicts found.
+	 * @param preferred The server whose replicas win if the versions cannot be ordered. Only this node knows the choice,
+	 *   so it retries while another node holds the lock.
+	 * @throws HekafsError HEKAFS_BUSY if the choice could not be applied within 30 s.
 	 */
 	async now(wanted: NodeUuid | undefined): Promise<readonly ConflictPlan[]> {
 		const {ports} = this.#o.node;
@@ -159,8 +166,8 @@ export class RepairSchedule {
 			if (ports.now() >= deadline)
 				throw new HekafsError(
 					'HEKAFS_BUSY',
-					'no version was chosen: another config server repairs, or the server set is being changed',
-					{remedy: 'Wait some seconds, then try again.'},
+					'cannot apply the choice: another config server is repairing, or the server set is being changed',
+					{remedy: 'Try again in a few seconds.'},
 				);
 			await sleep(ports, CHOICE_POLL_MS);
 		}
@@ -169,14 +176,14 @@ export class RepairSchedule {
 	#mounted(): ServerSet | undefined {
 		const {node} = this.#o;
 		const set = node.current?.set;
-		// Nothing is repaired while the set is being changed; the change itself looks for split brain.
+		// Do not repair during a change of the server set, which checks for split brain itself.
 		const changing = node.state?.pending != null || node.switching.underWay;
 		return set === undefined || changing || !hasServer(set, node.self) ? undefined : set;
 	}
 
 	/**
-	 * Whether GlusterFS has counted files in split brain, or the whole mount fails although its servers can be reached: then the root
-	 * directory may be in split brain.
+	 * Whether there are symptoms of split brain. A mount that fails although its servers are reachable is one, because
+	 * the root directory may be affected.
 	 */
 	#isSuspected(): boolean {
 		const {node, loop} = this.#o;
@@ -216,21 +223,23 @@ export class RepairSchedule {
 		});
 	}
 
-	/** Stops this node's brick when it takes a directory for a symbolic link. The loop starts it again. */
+	/** Stops the local brick if it mistakes a directory for a symbolic link. The control loop restarts it. */
 	async #restartIfMistaken(): Promise<void> {
 		const {node, loop, brickLog} = this.#o;
 		const directory = node.state?.brick?.directory;
 		const gfid = directory === undefined ? undefined : await brickLog.mistakenDirectory(directory);
 		if (gfid === undefined || this.#mounted() === undefined) return;
-		node.ports.log(`heal: restarting this node's brick, which takes directory ${gfid} for a symbolic link`);
+		node.ports.log(
+			`heal: restarting this node's brick, which mistakes directory ${gfid} for a symbolic link`,
+		);
 		await node.withBrick(async () => node.ports.bricks.stop());
 		brickLog.skip();
 		loop.nudge();
 	}
 
 	/**
-	 * Has heals counted when this node's own brick blames another server. Heals are counted rarely while nothing happens, and this look
-	 * costs nothing.
+	 * Triggers a heal count if the local brick blames another server. An idle cluster counts heals rarely, and this
+	 * check is cheap.
 	 */
 	async #lookAtIndex(set: ServerSet): Promise<void> {
 		const {node, loop} = this.#o;
@@ -240,7 +249,7 @@ export class RepairSchedule {
 		if ((await node.ports.bricks.blames(directory, others).catch(() => 0)) > 0) loop.countSoon();
 	}
 
-	/** How many of the servers that are up come before this one. A server without a brick comes last. */
+	/** Returns the number of running servers that precede this one. A server without a brick comes last. */
 	#place(set: ServerSet): number {
 		const {look, self} = this.#o.node;
 		const up = look?.kind === 'seen' ? look.view.up : look?.kind === 'failed' ? look.reachable : undefined;
@@ -249,14 +258,14 @@ export class RepairSchedule {
 		return place < 0 ? serving.length : place;
 	}
 
-	/** Lets only one action at a time mount single bricks. */
+	/** Serializes the actions that mount single bricks. */
 	async #inTurn<T>(action: () => Promise<T>): Promise<T> {
 		const turn = this.#running.then(action);
 		this.#running = turn.catch(() => undefined);
 		return turn;
 	}
 
-	/** @returns undefined when another node has the lock */
+	/** Returns undefined if another node holds the lock. */
 	async #run(set: ServerSet, wanted: NodeUuid | undefined): Promise<readonly ConflictPlan[] | undefined> {
 		const halfMade = await this.#mendHalfMade();
 		const result = await this.#inTurn(async () => this.#repair.run(set, wanted));
@@ -270,12 +279,15 @@ export class RepairSchedule {
 		return result?.findings;
 	}
 
-	/** Mends half-made files on this node's own brick; each server does that for its own. */
+	/** Repairs partially created files on the local brick; every server does this for its own brick. */
 	async #mendHalfMade(): Promise<number> {
 		const {node} = this.#o;
 		const directory = node.state?.brick?.directory;
 		const mended = directory === undefined ? 0 : await mendHalfMade(directory, RUNNING_MIN_AGE_MS);
-		if (mended > 0) node.ports.log(`heal: mended ${mended} half-made files of this node's brick`);
+		if (mended > 0)
+			node.ports.log(
+				`heal: repaired ${mended} partially created ${mended === 1 ? 'file' : 'files'} on this node's brick`,
+			);
 		return mended;
 	}
 }
@@ -293,7 +305,10 @@ export interface RepairSettings {
 	readonly quarantineLimitBytes: number;
 }
 
-/** @param config has the limits of the quarantine and the policy for split brain */
+/**
+ * Builds the repair schedule with its quarantine and GlusterFS adapters.
+ * @param config Supplies the directories, the quarantine limits and the split-brain policy.
+ */
 export const makeRepairSchedule = (
 	config: RepairSettings,
 	node: Node,

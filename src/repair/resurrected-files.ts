@@ -1,4 +1,6 @@
-/** Removes files that GlusterFS has brought back after their removal or renaming was acknowledged (docs/adr/0061, 0062). */
+/**
+ * Removes files and names that GlusterFS has resurrected after an acknowledged removal or rename (ADR-0061, ADR-0062).
+ */
 import {describeError} from '../errors.ts';
 import {type Node} from '../heal/controller-state.ts';
 import {readJournals} from '../journal/follower.ts';
@@ -18,22 +20,22 @@ import {type JournalRecord} from '../journal/format.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {type Journal} from '../journal/journal.ts';
 
-/** The most files in one go, since a change of the server set waits for it. */
+/** Maximum files per batch, since a change of the server set waits for the batch. */
 const AT_ONCE = 100;
-/** After this all servers have the removal, even if the clock of the node that made it is wrong. */
+/** After this long all servers have the removal, even if the removing node's clock is wrong. */
 const SETTLED_MS = 60_000;
 
-/** A name that leads to a file which had left it or was removed. */
+/** A name that refers to a file that was removed or renamed away from it. */
 interface Returned {
 	readonly path: Uint8Array;
 	readonly ino: string;
-	/** What `LastWords` is asked for. */
+	/** The key for `Tombstones`. */
 	readonly asked: string;
-	/** When it was removed or renamed. */
+	/** When the file was removed or renamed. */
 	readonly timeMs: number;
 }
 
-/** The names that are checked in one go. */
+/** The names that are checked in one batch. */
 interface Part {
 	readonly removals: readonly Removal[];
 	readonly renames: readonly Rename[];
@@ -50,6 +52,7 @@ export interface ReturnedFilesOptions {
 	readonly journal: Pick<Journal, 'catchUp' | 'files' | 'writing'>;
 }
 
+/** Tracks recent removals and renames, and repeats those that a heal has undone. */
 export class ReturnedFiles {
 	readonly #o: ReturnedFilesOptions;
 	readonly #removals = new Removals();
@@ -60,21 +63,22 @@ export class ReturnedFiles {
 		this.#o = options;
 	}
 
+	/** Tracks the removals and renames in records from any node. */
 	learn(records: readonly JournalRecord[]): void {
 		this.#removals.learn(records);
 		this.#renames.learn(records);
 	}
 
 	/**
-	 * To be called when all servers are up and have nothing left to heal.
-	 * @returns how many names were removed
+	 * Removes resurrected names. Call this when all servers are up and healed. Errors are logged, not thrown.
+	 * @returns The number of names removed.
 	 */
 	async remove(set: ServerSet): Promise<number> {
 		const {node, journal} = this.#o;
 		let count = 0;
 		try {
 			await journal.catchUp();
-			// Each config server does this, so that none is indispensable for it.
+			// Every config server does this, so that it does not depend on any one of them.
 			const [removals, renames] = [this.#removals.all, this.#renames.all];
 			const back: Returned[] = [];
 			for (const part of hasServer(set, node.self) ? partsOf(removals, renames) : []) {
@@ -88,40 +92,43 @@ export class ReturnedFiles {
 				const isRemoved = await journal.writing(async files => files.removeIfSame(path, ino));
 				if (isRemoved === undefined) return count;
 				if (!isRemoved) continue;
-				node.ports.log(`heal: removed again what GlusterFS had brought back: ${pathText(Buffer.from(path))}`);
+				node.ports.log(`heal: removed a file that GlusterFS had resurrected: ${pathText(Buffer.from(path))}`);
 				count++;
 			}
 			const isSettled = ({timeMs}: {readonly timeMs: number}): boolean => timeMs < Date.now() - SETTLED_MS;
 			this.#removals.forget(removals.filter(isSettled));
 			this.#renames.forget(renames.filter(isSettled));
 		} catch (error) {
-			node.ports.log(`heal: removed files that may be back: ${describeError(error)}`);
+			node.ports.log(`heal: cannot check for resurrected files: ${describeError(error)}`);
 		}
 		return count;
 	}
 
 	async #returned(files: JournalFiles, {removals, renames}: Part): Promise<readonly Returned[]> {
 		const found = await files.states(removals.map(({path}) => nameOf(path)));
-		const back = returnedAmong(removals, found).map(removal => ({...removal, asked: removal.ino}));
+		const back = returnedAmong(removals, found).map((removal): Returned => ({
+			...removal,
+			asked: removal.ino,
+		}));
 		return [...back, ...(await this.#formerNames(files, renames))];
 	}
 
 	async #formerNames(files: JournalFiles, renames: readonly Rename[]): Promise<readonly Returned[]> {
 		const states = await files.states(renames.map(({from}) => nameOf(from)));
-		// Usually no name is there, and no server has to be asked further.
+		// Usually none of the former names exists, and no further requests are needed.
 		const there = renames.flatMap(({from, to, timeMs}, i) =>
 			states[i] == null ? [] : [{from, to, timeMs, former: states[i]}],
 		);
 		const current = await files.states(there.map(({to}) => nameOf(to)));
-		return there.flatMap(({from, timeMs, former}, i) => {
+		return there.flatMap(({from, timeMs, former}, i): readonly Returned[] => {
 			const ino = fileOfBoth(former, current[i] ?? null);
 			return ino === undefined ? [] : [{path: from, ino, asked: askedName(from), timeMs}];
 		});
 	}
 
 	/**
-	 * Leaves out what users have changed, or given that name, since. This node has read one journal after the other, and may have missed that
-	 * one change came after another. So all are read once more, which is rare.
+	 * Filters out files that users have since changed or linked to that name again. The trackers read one journal after
+	 * another and may have misordered changes, so all journals are read again. This is rarely needed.
 	 */
 	async #goneAmong(files: JournalFiles, back: readonly Returned[]): Promise<readonly Returned[]> {
 		if (back.length === 0) return [];
@@ -130,7 +137,7 @@ export class ReturnedFiles {
 			this.#startedMs,
 		);
 		await readJournals(files, (node, entries) => words.read(node, entries));
-		// That takes a while, in which a file may have been changed.
+		// Reading takes a while, during which a file may have changed.
 		await this.#o.journal.catchUp();
 		const known = new Set([
 			...this.#removals.all.map(({ino}) => ino),

@@ -1,6 +1,6 @@
 /**
- * Recognises a brick that was rolled back (src/membership/brick-clock.ts), keeps it from being served, and has the other servers fill a new
- * one. For that, each server keeps a clock in its brick and remembers those of the other servers.
+ * Detects a brick that was rolled back (src/membership/brick-clock.ts), stops it, and has it rebuilt from the other
+ * servers. Each server writes a rollback stamp to its brick and records the stamps of the others.
  */
 import {describeError} from '../errors.ts';
 import {changeSeenIn, readBrickClock, removeOldRecords, writeBrickClock} from '../gluster/brick-directory.ts';
@@ -24,14 +24,14 @@ import {type StatusReport} from '../membership/report.ts';
 import {hasServer} from '../membership/server-set.ts';
 import {repeat} from '../util/repeat.ts';
 
-/** A brick that is rolled back by less than this may go unnoticed. */
+/** A rollback by less than this interval may go unnoticed. */
 const TURNS = {everyMs: 10_000, share: 20, restMaxMs: 60_000};
-/** How often the remembered clocks are written to the disk at most. */
+/** Minimum interval between writes of the recorded stamps to disk. */
 const KEPT_MS = 60_000;
 const FIRST_REST_MS = 60_000;
 const LONGEST_REST_MS = 600_000;
 
-/** Undefined when there is no brick, or its clock can't be read. */
+/** Returns undefined if the brick is missing or its stamp is unreadable. */
 const clockIn = (brick: string): BrickClock | undefined => {
 	const text = readBrickClock(brick);
 	return text === null ? NO_CLOCK : parseBrickClock(text ?? '');
@@ -44,16 +44,17 @@ export interface BrickAgesOptions {
 	readonly store: Pick<NodeStateStore, 'readBrickClocks' | 'writeBrickClocks'>;
 }
 
+/** Advances this server's rollback stamp, and compares it with the stamp that other servers have recorded for it. */
 export class BrickAges {
 	readonly #o: BrickAgesOptions;
 	readonly #known = new Map<NodeUuid, ServerClock>();
-	/** Servers that have reported the clocks they remember since this process began. */
+	/** Servers that have reported their recorded stamps since this process started. */
 	readonly #heard = new Set<NodeUuid>();
 	#filesystemId: string | undefined;
 	#seen: string | undefined;
 	#keptAtMs = -KEPT_MS;
 	#problem = '';
-	/** How long to leave the cluster alone after a rebuild that failed: each attempt holds up all writers for a moment. */
+	/** Backoff after a failed rebuild, since each attempt briefly blocks all writers. */
 	#restMs = 0;
 	#restsUntilMs = 0;
 	#end: () => void = () => undefined;
@@ -62,26 +63,31 @@ export class BrickAges {
 		this.#o = options;
 	}
 
+	/** Starts the background loop. */
 	start(): void {
 		this.#end = repeat(TURNS, async () => this.#turn());
 	}
 
+	/** Stops the loop and persists the recorded stamps. */
 	stop(): void {
 		this.#end();
 		this.#keep(0);
 	}
 
-	/** The clocks that this node reports to the others; undefined on a node that is no config server. */
+	/** Returns the stamps for this node's status report; undefined if it is not a config server. */
 	told(): readonly ServerClock[] | undefined {
 		return this.#o.node.state?.brick == null ? undefined : [...this.#known.values()];
 	}
 
-	/** Takes over the clocks from other nodes' reports. To be called before a brick is started after a report. */
+	/**
+	 * Merges the stamps from other nodes' reports, and stops a rolled-back brick. Call this before the reports can start
+	 * the brick.
+	 */
 	learn(reports: readonly StatusReport[]): void {
 		this.#follow();
 		const set = this.#o.node.state?.set;
 		for (const {node, filesystemId, clocks} of reports) {
-			// A stamp can stop a brick, so this node's own set decides who is a server, and not the sender's claim.
+			// A stamp can stop a brick, so trust this node's own server set and not the sender's claim to be a server.
 			if (set === undefined || !hasServer(set, node.uuid)) continue;
 			if (clocks === undefined || filesystemId !== this.#filesystemId) continue;
 			this.#heard.add(node.uuid);
@@ -91,7 +97,10 @@ export class BrickAges {
 		this.#judge();
 	}
 
-	/** Forgets the servers that have left. One that comes back either joins with a new brick or finds itself retired. */
+	/**
+	 * Drops the stamps of servers that have left. One that returns either joins with a new brick or finds itself
+	 * retired.
+	 */
 	#forget(): void {
 		const {state, self} = this.#o.node;
 		for (const server of this.#known.keys())
@@ -99,7 +108,7 @@ export class BrickAges {
 				this.#known.delete(server);
 	}
 
-	/** Forgets the clocks when this node belongs to another filesystem, which has other bricks. */
+	/** Reloads the stamps when this node's filesystem ID changes, since another filesystem has other bricks. */
 	#follow(): void {
 		const {node, store} = this.#o;
 		const filesystemId = node.state?.filesystemId;
@@ -121,7 +130,7 @@ export class BrickAges {
 		const {state, self} = node;
 		const directory = state?.brick?.directory;
 		const known = this.#known.get(self);
-		// A single server can't be filled by others: its brick is all there is.
+		// A single server's brick cannot be rebuilt from others.
 		if (directory === undefined || known === undefined || state?.set.servers.length === 1) return;
 		const clock = clockIn(directory);
 		if (clock === undefined || !isEarlier(clock, known)) return;
@@ -139,15 +148,15 @@ export class BrickAges {
 			this.#keep(KEPT_MS);
 			this.#problem = '';
 		} catch (error) {
-			const problem = `the age of the brick: ${describeError(error)}`;
+			const problem = `cannot update the rollback stamp or rebuild the brick: ${describeError(error)}`;
 			if (problem !== this.#problem) this.#o.node.ports.log(problem);
 			this.#problem = problem;
 		}
 	}
 
 	/**
-	 * Advances the clock, but only after every server that is up has reported what it remembers. Before that the brick may be a rolled-back
-	 * one, and a new clock would hide it.
+	 * Advances the stamp, but only after every running server has reported its recorded stamps. Until then the brick may
+	 * be rolled back, and a new stamp would hide that.
 	 */
 	async #tick(): Promise<void> {
 		const {node, loop} = this.#o;
@@ -182,7 +191,7 @@ export class BrickAges {
 		}
 	}
 
-	/** @param everyMs does nothing if the last time was less than this ago */
+	/** Persists the recorded stamps, unless that was done less than `everyMs` ago. */
 	#keep(everyMs: number): void {
 		const {node, store} = this.#o;
 		const {state} = node;

@@ -1,8 +1,7 @@
-/** Mounts each brick of a set by itself, to find copies in split brain, to keep the losing ones and to repair them. */
+/** Mounts each brick of a set on its own, to find replicas in split brain, quarantine the losers and repair them. */
 import path from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
-import {type Backing, entriesOf, openBacking} from '../backing/backing.ts';
-import {type CopyOfFile} from '../backing/directory.ts';
+import {type Backing, entriesOf, openBacking, runInBacking} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError} from '../errors.ts';
 import {type ClientMount, mountGeneration} from '../gluster/client-mount.ts';
 import {listHeals} from '../gluster/self-heal.ts';
@@ -18,6 +17,14 @@ import {formatVector, type VersionVector} from '../journal/vector.ts';
 import {CopyVersions, type KnownBy} from '../journal/versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
+import {
+	listInodes,
+	readReplica,
+	removeReplica,
+	replaceReplica,
+	type ReplicaState,
+	setChangelogCounter,
+} from './brick-files.ts';
 import {type Staging} from './quarantine.ts';
 import {type Loser, type RepairPort, type SingleBricks, type CopyHistories} from './split-brain-repair.ts';
 import {
@@ -37,7 +44,7 @@ const POLL_MS = 50;
 
 interface SingleBricksOptions {
 	readonly set: ServerSet;
-	/** The servers that can be reached. */
+	/** The reachable servers. */
 	readonly servers: readonly Server[];
 	readonly volfileOf: (server: Server) => string;
 	readonly runDirectory: string;
@@ -54,7 +61,7 @@ interface Brick {
 const bytesOf = (latin1: string): Buffer => Buffer.from(latin1, 'latin1');
 const changelogOf = (server: NodeUuid): string => `trusted.afr.${clientName(server)}`;
 
-/** A client that has just started is not connected yet. */
+/** Waits for a newly started client to connect to its brick. */
 const untilConnected = async (backing: Backing): Promise<void> => {
 	const deadline = performance.now() + CONNECT_LIMIT_MS;
 	for (;;) {
@@ -101,7 +108,7 @@ const typeOf = ({mode}: ServerCopy): 'file' | 'directory' | 'symlink' | 'other' 
 class MountedBricks implements SingleBricks {
 	readonly #o: SingleBricksOptions;
 	readonly #bricks: readonly Brick[];
-	readonly #states = new Map<ServerCopy, CopyOfFile>();
+	readonly #states = new Map<ServerCopy, ReplicaState>();
 
 	constructor(options: SingleBricksOptions, bricks: readonly Brick[]) {
 		this.#o = options;
@@ -114,7 +121,7 @@ class MountedBricks implements SingleBricks {
 
 	async lock(): Promise<boolean> {
 		for (const {backing} of this.#bricks) {
-			// The lock file was made when the set was founded. Made here, it would be another file on each server.
+			// The lock file was created at bootstrap. Creating it here would give each server a different file.
 			const there = await backing.call('stat', [MACHINERY.lock], {timeoutMs: LOOK_TIMEOUT_MS});
 			if (there !== null && !(await backing.call('tryLock', [MACHINERY.lock], {timeoutMs: LOOK_TIMEOUT_MS})))
 				return false;
@@ -127,7 +134,9 @@ class MountedBricks implements SingleBricks {
 		const names = servers.map(({uuid}) => changelogOf(uuid));
 		const found: ServerCopy[] = [];
 		for (const {server, backing} of this.#bricks) {
-			const copy = await backing.call('copyOf', [bytesOf(file), names], {timeoutMs: LONG_TIMEOUT_MS});
+			const copy = await runInBacking(backing, async root => readReplica(root, bytesOf(file), names), {
+				timeoutMs: LONG_TIMEOUT_MS,
+			});
 			if (copy === null) continue;
 			const blames = new Map(servers.map(({uuid}, i) => [uuid, parseBlame(copy.changelogs[i] ?? null)]));
 			const {ino, mode, content, attributes, mtimeSec, mtimeNsec} = copy;
@@ -143,9 +152,11 @@ class MountedBricks implements SingleBricks {
 		const first = new Map<string, string>();
 		const differing = new Set<string>();
 		for (const {backing} of this.#bricks) {
-			const files = await backing.call('namedFiles', [bytesOf(directory)], {timeoutMs: LONG_TIMEOUT_MS});
+			const files = await runInBacking(backing, async root => listInodes(root, bytesOf(directory)), {
+				timeoutMs: LONG_TIMEOUT_MS,
+			});
 			for (const {name, ino} of files ?? []) {
-				const text = Buffer.from(name).toString('latin1');
+				const text = name.toString('latin1');
 				if ((first.get(text) ?? ino) !== ino) differing.add(text);
 				else first.set(text, ino);
 			}
@@ -153,7 +164,7 @@ class MountedBricks implements SingleBricks {
 		return [...differing].map(name => (directory === '' ? name : `${directory}/${name}`));
 	}
 
-	/** Reads the journals on all bricks, since those of one may be what is out of date. */
+	/** Reads the journals on every brick, since any one brick may be out of date. */
 	async told(
 		found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>,
 	): Promise<CopyHistories> {
@@ -167,7 +178,7 @@ class MountedBricks implements SingleBricks {
 				versions.read(node, entries);
 				names.read(entries);
 			});
-			// If a journal can't be read, perhaps because it is in split brain, some versions are unknown.
+			// An unreadable journal, perhaps itself in split brain, only leaves some versions unknown.
 			await reading.catch(() => undefined);
 		}
 		const known = [...wanted.keys()].flatMap(copy => {
@@ -210,18 +221,26 @@ class MountedBricks implements SingleBricks {
 	}
 
 	async setChangelog(file: string, ino: string, {on, blamed, part, count}: ChangelogStep): Promise<void> {
-		const args = [bytesOf(file), ino, changelogOf(blamed), PLACES[part], count] as const;
-		await this.#brickOf(on).backing.call('setChangelog', [...args], {timeoutMs: LOOK_TIMEOUT_MS});
+		const target = {path: bytesOf(file), ino};
+		await runInBacking(
+			this.#brickOf(on).backing,
+			async root => setChangelogCounter(root, target, changelogOf(blamed), PLACES[part], count),
+			{timeoutMs: LOOK_TIMEOUT_MS},
+		);
 	}
 
 	async remove(file: string, copy: ServerCopy): Promise<void> {
 		const {backing} = this.#brickOf(copy.server);
-		await backing.call('removeCopy', [bytesOf(file), copy.ino], {timeoutMs: LONG_TIMEOUT_MS});
+		const target = {path: bytesOf(file), ino: copy.ino};
+		await runInBacking(backing, async root => removeReplica(root, target), {timeoutMs: LONG_TIMEOUT_MS});
 	}
 
 	async replace(file: string, copy: ServerCopy, by: string): Promise<void> {
 		const {backing} = this.#brickOf(copy.server);
-		await backing.call('replaceCopy', [bytesOf(file), copy.ino, bytesOf(by)], {timeoutMs: LOOK_TIMEOUT_MS});
+		const target = {path: bytesOf(file), ino: copy.ino};
+		await runInBacking(backing, async root => replaceReplica(root, target, bytesOf(by)), {
+			timeoutMs: LOOK_TIMEOUT_MS,
+		});
 	}
 
 	async [Symbol.asyncDispose](): Promise<void> {
@@ -234,7 +253,7 @@ class MountedBricks implements SingleBricks {
 		return brick;
 	}
 
-	/** The directory and everything in it, parents first. */
+	/** Lists a directory and everything below it, parents first. */
 	async #membersOf(brick: Brick, directory: string): Promise<readonly string[]> {
 		const members = [directory];
 		const directories = [directory];
@@ -251,8 +270,8 @@ class MountedBricks implements SingleBricks {
 }
 
 /**
- * Mounts each brick by itself. If one can't be mounted, the others are unmounted again.
- * @throws HekafsError HEKAFS_MOUNT_FAILED, HEKAFS_MOUNT_LOST
+ * Mounts each brick on its own. If one fails, the others are unmounted again.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED, HEKAFS_MOUNT_LOST or HEKAFS_PEER_UNREACHABLE.
  */
 const openSingleBricks = async (options: SingleBricksOptions): Promise<SingleBricks> => {
 	const opened = await Promise.allSettled(options.servers.map(async server => openBrick(options, server)));
@@ -262,7 +281,7 @@ const openSingleBricks = async (options: SingleBricksOptions): Promise<SingleBri
 		for (const result of opened) if (result.status === 'rejected') throw result.reason;
 		for (const {backing} of bricks) await untilConnected(backing);
 		if (bricks.length === 0)
-			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no config server can be reached');
+			throw new HekafsError('HEKAFS_PEER_UNREACHABLE', 'no config server is reachable');
 		return mounted;
 	} catch (error) {
 		await mounted[Symbol.asyncDispose]();
@@ -274,14 +293,14 @@ export interface GlusterRepairOptions {
 	readonly runDirectory: string;
 	readonly logDirectory: string;
 	readonly staging: Staging;
-	/** The address at which this node reaches a server. */
+	/** Returns the address at which this node reaches a server. */
 	readonly addressOf: (server: Server) => string;
-	/** The servers whose bricks accept a connection now. */
+	/** Returns the servers whose bricks currently accept connections. */
 	readonly reachable: (set: ServerSet) => Promise<ReadonlySet<NodeUuid>>;
 	readonly tls: TlsFiles;
 }
 
-/** Finds split brain with glfsheal, and reaches single copies through a mount of each brick. */
+/** Implements `RepairPort` with glfsheal and one mount per brick. */
 export class GlusterRepair implements RepairPort {
 	readonly #o: GlusterRepairOptions;
 
@@ -305,7 +324,7 @@ export class GlusterRepair implements RepairPort {
 			const found = await backing
 				.call('lookUp', [bytesOf(dir), [bytesOf(base)]], {timeoutMs: LOOK_TIMEOUT_MS})
 				.catch((error: unknown) => {
-					// A directory above it can't be read. That one is pending, too.
+					// A parent directory is unreadable, and is itself listed as pending.
 					if (backing.silent) throw error;
 					return null;
 				});

@@ -1,6 +1,6 @@
 /**
- * Finds and resolves split brain: looks at each server's copy, decides (`split-brain.ts`), keeps the losing versions (P7), then makes one
- * copy the source of the others. GlusterFS itself heals the others from it.
+ * Finds and resolves split brain: inspects each server's replica, picks a winner (`split-brain.ts`), quarantines the
+ * losers (P7), and marks the winner as the heal source. GlusterFS then heals the other replicas from it.
  */
 import {type KnownBy} from '../journal/versions.ts';
 import {type VersionVector} from '../journal/vector.ts';
@@ -14,6 +14,7 @@ import {type GenerationMount} from '../heal/ports.ts';
 import {
 	blameEachOther,
 	type ChangelogStep,
+	type Choice,
 	type Conflict,
 	type ConflictKind,
 	conflictsAmong,
@@ -29,9 +30,9 @@ import {
 	unmadeLinkSteps,
 } from './split-brain.ts';
 
-/** A version that loses, and what is known about it. */
+/** A losing replica, with the details to record in the quarantine. */
 export interface Loser {
-	/** From the root, as bytes in latin1. */
+	/** Relative to the root, in Latin-1. */
 	readonly path: string;
 	readonly resolution: Resolution;
 	readonly copy: ServerCopy;
@@ -41,56 +42,60 @@ export interface Loser {
 
 export interface CopyHistories {
 	readonly versions: ReadonlyMap<ServerCopy, VersionVector>;
-	/** The name that a file had before it was renamed to this path. */
+	/** Returns the name that a file had before it was renamed to this path. */
 	formerName(copy: ServerCopy, path: string): string | undefined;
 }
 
-/** The bricks of a set, each mounted by itself. Paths are from the root, as bytes in latin1. Each call has a deadline. */
+/**
+ * The bricks of a set, each mounted on its own. Paths are relative to the root, in Latin-1. Every call has a deadline.
+ */
 export interface SingleBricks extends AsyncDisposable {
-	/** The servers that could be reached, in the order of the set. */
+	/** The reachable servers, in set order. */
 	readonly servers: readonly NodeUuid[];
 	/**
-	 * Keeps other nodes from repairing, and from changing the set, until this is disposed.
-	 * @returns false when another node has the lock
+	 * Prevents other nodes from repairing or changing the set until this object is disposed.
+	 * @returns false if another node holds the lock.
 	 */
 	lock(): Promise<boolean>;
-	/** The copies of a file, in the order of the set; servers without one are left out. */
+	/** Reads the replicas of a file, in set order. Servers that lack the file are omitted. */
 	copies(path: string): Promise<readonly ServerCopy[]>;
-	/** Names in a directory that lead to different files on different servers. */
+	/** Lists the paths in a directory that refer to different files on different servers. */
 	contradictions(path: string): Promise<readonly string[]>;
-	/** Asks the journals of all nodes for the histories of these copies. */
+	/** Derives the versions and former names of replicas from the journals of all nodes. */
 	told(found: ReadonlyArray<{readonly copy: ServerCopy; readonly by: KnownBy}>): Promise<CopyHistories>;
-	/** Puts a copy into the quarantine. It is on the disk when this resolves. */
+	/** Quarantines a replica. It is on disk when this resolves. */
 	keep(loser: Loser): Promise<void>;
-	/** Does nothing if the path leads to another inode by now. */
+	/** Sets one changelog counter, unless the path refers to another inode by now. */
 	setChangelog(path: string, ino: string, step: ChangelogStep): Promise<void>;
+	/** Removes a replica from its brick, unless it has been replaced. */
 	remove(path: string, copy: ServerCopy): Promise<void>;
-	/** Renames another file on the server of that copy to the copy's name, which removes the copy. */
+	/** Renames the file `by` over a replica on that replica's brick. */
 	replace(path: string, copy: ServerCopy, by: string): Promise<void>;
 }
 
 export interface RepairPort {
-	/** The paths that GlusterFS lists as not healed on the servers that can be reached. Names with a line feed are missing. */
+	/** Lists the paths pending heal on the reachable servers. Names that contain a newline are missed. */
 	unhealed(set: ServerSet): Promise<readonly string[]>;
+	/** Mounts the brick of each reachable server. */
 	open(set: ServerSet): Promise<SingleBricks>;
 	/**
-	 * Looks paths up through a mount of all servers. AFR then makes a file on the servers that lack it.
-	 * @returns the paths that lead to different files on the servers
+	 * Looks up paths through a mount of all servers, which makes AFR create a file on the servers that lack it.
+	 * @returns The paths that refer to different files on different servers.
 	 */
 	lookUp(mount: GenerationMount, paths: readonly string[]): Promise<readonly string[]>;
 }
 
-/** A contradiction, and how it is resolved. */
+/** A conflict and its resolution. */
 export interface ConflictPlan {
 	readonly path: string;
 	readonly conflict: Conflict;
-	/** The copies of all servers that have one. */
+	/** The replicas on all servers that have the file. */
 	readonly copies: readonly ServerCopy[];
-	/** Undefined: the admin has to choose. */
+	/** Undefined if the admin has to choose. */
 	readonly resolution: Resolution | undefined;
 }
 
-/** A symbolic link that GlusterFS fails to make on some server, and the steps that make it possible. */
+/** A symbolic link that GlusterFS fails to create on some server, and the steps that unblock it. */
 interface UnmadeLink {
 	readonly path: string;
 	readonly ino: string;
@@ -99,7 +104,7 @@ interface UnmadeLink {
 
 export interface Repaired {
 	readonly findings: readonly ConflictPlan[];
-	/** How many symbolic links GlusterFS can make now. */
+	/** The number of symbolic links unblocked. */
 	readonly links: number;
 }
 
@@ -115,7 +120,7 @@ export interface RepairOptions {
 	readonly node: Node;
 	readonly port: RepairPort;
 	readonly policy: SplitBrainPolicy;
-	/** Turns a path into text for people. */
+	/** Formats a path for display. */
 	readonly shown: (path: string) => string;
 }
 
@@ -125,24 +130,27 @@ const KNOWN_BY: Readonly<Record<ConflictKind, KnownBy>> = {
 	data: 'state',
 	metadata: 'attributes',
 };
-/** The most findings in one turn; the rest are found again. */
+/** Maximum conflicts per run; later runs find the rest. */
 const FINDINGS_MAX = 1000;
-/** The most paths that the log describes when no cause is found. */
+/** Maximum number of stalled paths that are logged when no cause is found. */
 const DESCRIBED_MAX = 10;
 
 const isOfName = ({kind}: Conflict): boolean => kind === 'type' || kind === 'gfid';
 const isMachinery = (path: string): boolean => path.startsWith('.glusterfs');
 
-/** How many files are in which kind of split brain. No names: everybody may read the reasons. */
+/** Counts the conflicts by kind. Omits file names, because reasons are public. */
 const summaryOf = (findings: readonly ConflictPlan[]): string => {
 	const counts = new Map<string, number>();
 	for (const {conflict} of findings) counts.set(conflict.kind, (counts.get(conflict.kind) ?? 0) + 1);
-	return [...counts].map(([kind, count]) => `${count} of ${kind}`).join(', ');
+	return [...counts]
+		.map(([kind, count]) => `${count} ${kind} ${count === 1 ? 'conflict' : 'conflicts'}`)
+		.join(', ');
 };
 
 /**
- * All contradictions at these paths and, where directories can't be merged, in them; and the links that can't be made. Two files of one
- * name are a contradiction only there: elsewhere one of them is merely behind, and GlusterFS knows which.
+ * Finds the conflicts and blocked symbolic links at these paths, and inside directories that cannot be merged. Two
+ * files with the same name count as a conflict only in such directories and for `names`. Elsewhere one is merely
+ * outdated, and GlusterFS knows which.
  */
 const contradictionsAt = async (
 	bricks: SingleBricks,
@@ -152,7 +160,7 @@ const contradictionsAt = async (
 	const found: Array<Omit<ConflictPlan, 'resolution'>> = [];
 	const links: UnmadeLink[] = [];
 	const look = async (path: string, isName: boolean): Promise<void> => {
-		// A directory that loses goes with everything in it.
+		// A losing directory is removed with all its contents.
 		const above = found.some(each => isOfName(each.conflict) && path.startsWith(`${each.path}/`));
 		if (above || isMachinery(path) || found.length >= FINDINGS_MAX) return;
 		const copies = await bricks.copies(path);
@@ -161,7 +169,7 @@ const contradictionsAt = async (
 		const unmerged = copies.length > 0 && copies.every(isDirectory) && blameEachOther(copies, 'entries');
 		const conflicts = conflictsAmong(copies);
 		for (const conflict of conflicts) {
-			// Names are merged before attributes: both are in the same changelog, which GlusterFS is changing at that moment.
+			// Merge entries before metadata: both share one changelog, which GlusterFS is updating at that moment.
 			const waits = unmerged && conflict.kind === 'metadata';
 			if (isOfName(conflict) === isName && !waits) found.push({path, conflict, copies});
 		}
@@ -173,9 +181,10 @@ const contradictionsAt = async (
 	return {found, links};
 };
 
+/** Runs one round of split-brain detection or repair at a time. */
 export class SplitBrainRepair {
 	readonly #o: RepairOptions;
-	/** The last line that was logged about heals that stay pending. */
+	/** The last message logged about stalled heals. */
 	#described = '';
 
 	constructor(options: RepairOptions) {
@@ -183,8 +192,8 @@ export class SplitBrainRepair {
 	}
 
 	/**
-	 * Looks and decides; changes nothing.
-	 * @param wanted the server whose copies the admin wants to keep where versions can't decide
+	 * Finds conflicts and plans their resolution without changing anything.
+	 * @param preferred The server whose replicas win if the versions cannot be ordered.
 	 */
 	async findings(set: ServerSet, wanted?: NodeUuid): Promise<readonly ConflictPlan[]> {
 		const paths = await this.#o.port.unhealed(set);
@@ -194,9 +203,9 @@ export class SplitBrainRepair {
 	}
 
 	/**
-	 * Resolves the contradictions that can be resolved.
-	 * @returns what was found; undefined if another node has the lock: then nobody has looked
-	 * Rejects when a server fails on the way; the rest is found again.
+	 * Resolves all conflicts that can be resolved. Rejects if a server fails meanwhile; the next run finds the
+	 * remainder.
+	 * @returns The conflicts found; undefined if another node holds the lock, so that nothing was checked.
 	 */
 	async run(set: ServerSet, wanted?: NodeUuid): Promise<Repaired | undefined> {
 		const {node, port, shown} = this.#o;
@@ -213,7 +222,7 @@ export class SplitBrainRepair {
 		const {findings, links, told} = isExplained ? first : await this.#lookByName(bricks, set, paths, wanted);
 		this.#tell(findings);
 		for (const {path, ino, steps} of links) {
-			node.ports.log(`heal: ${shown(path)}, a symbolic link, can be made on all servers now`);
+			node.ports.log(`heal: unblocked the creation of symbolic link ${shown(path)} on all servers`);
 			for (const step of steps) await bricks.setChangelog(path, ino, step);
 		}
 		for (const finding of findings) {
@@ -223,14 +232,14 @@ export class SplitBrainRepair {
 			);
 			await this.#resolve(bricks, finding, finding.resolution, told);
 		}
-		// A name that waits for the admin is found again.
+		// Keep only the names that await the admin's choice, so that they are found again.
 		for (const name of node.contradictory)
 			if (!findings.some(({path, resolution}) => path === name && resolution === undefined))
 				node.contradictory.delete(name);
 		return {findings, links: links.length};
 	}
 
-	/** Logs what each server has of the first paths that stay pending, unless the log has just said the same. */
+	/** Logs each server's replica of the first few stalled paths, unless the message would repeat the last one. */
 	async #logStalled(bricks: SingleBricks, set: ServerSet, paths: readonly string[]): Promise<void> {
 		const {node, shown} = this.#o;
 		const lines: string[] = [];
@@ -243,8 +252,9 @@ export class SplitBrainRepair {
 	}
 
 	/**
-	 * For heals that stay pending without a contradiction that the changelogs show. The self-heal daemon finds a file by its gfid, and makes
-	 * it on a server only when that server is blamed for the file's directory. If that blame is lost, only a lookup by name ends the heal.
+	 * Handles heals that stall although the changelogs show no conflict. The self-heal daemon finds files by gfid, and
+	 * creates one on a server only if that server is blamed for the parent directory. If that blame is lost, only a
+	 * lookup by name completes the heal.
 	 */
 	async #lookByName(
 		bricks: SingleBricks,
@@ -253,13 +263,13 @@ export class SplitBrainRepair {
 		wanted: NodeUuid | undefined,
 	): Promise<Decided> {
 		const {current, look} = this.#o.node;
-		// A mount that misses servers heals no name, and may fail for names that are in order.
+		// A mount that lacks a server heals no names, and can fail on healthy ones.
 		const isWhole = current !== undefined && seesAll(look, set);
 		const split = isWhole ? await this.#o.port.lookUp(current, paths.slice(0, FINDINGS_MAX)) : [];
 		return this.#decide(bricks, set, [], new Set(split), wanted);
 	}
 
-	/** Reports in `reason` what is being repaired, until nothing is left, and what waits for the admin. */
+	/** Publishes in `reason` the conflicts that are being repaired or await the admin. */
 	#tell(findings: readonly ConflictPlan[]): void {
 		const {node} = this.#o;
 		if (findings.length === 0) {
@@ -281,7 +291,7 @@ export class SplitBrainRepair {
 		const told = await bricks.told(
 			found.flatMap(({conflict: {kind, copies}}) => copies.map(copy => ({copy, by: KNOWN_BY[kind]}))),
 		);
-		const choice = {
+		const choice: Choice = {
 			policy: this.#o.policy,
 			set,
 			wanted,
@@ -301,7 +311,7 @@ export class SplitBrainRepair {
 		told: CopyHistories,
 	): Promise<void> {
 		const {winner, losers} = resolution;
-		// P7: the losing version is kept before anything is changed.
+		// P7: quarantine the losing versions before changing anything.
 		for (const copy of losers) {
 			const version = told.versions.get(copy);
 			await bricks.keep({path, resolution, copy, version, winnerVersion: told.versions.get(winner)});
@@ -314,13 +324,13 @@ export class SplitBrainRepair {
 		const others = copies.filter(({ino}) => ino !== winner.ino);
 		const former = isDirectory(winner) ? undefined : told.formerName(winner, path);
 		if (former !== undefined) await this.#finishRename(bricks, former, path, winner, others);
-		// A file that was replaced meanwhile is another one, and stays.
+		// A replica that was replaced meanwhile has another inode and is not removed.
 		for (const copy of others) await bricks.remove(path, copy);
 	}
 
 	/**
-	 * Makes a rename that a server has missed. Otherwise GlusterFS would merge the names: the file would have its former name, too, and a
-	 * program that writes to the one name would change the other.
+	 * Completes a rename that a server has missed. Otherwise GlusterFS would merge the directories and leave the file
+	 * with both names, so that a write to one would change the other.
 	 */
 	async #finishRename(
 		bricks: SingleBricks,
@@ -332,7 +342,9 @@ export class SplitBrainRepair {
 		const left = (await bricks.copies(former)).filter(({ino}) => ino === winner.ino);
 		const {node, shown} = this.#o;
 		if (left.length > 0)
-			node.ports.log(`heal: ${shown(former)} was renamed to ${shown(path)}; its former name goes everywhere`);
+			node.ports.log(
+				`heal: ${shown(former)} was renamed to ${shown(path)}; removing the old name from all servers`,
+			);
 		for (const copy of left) {
 			const other = others.find(({server}) => server === copy.server);
 			if (other === undefined || isDirectory(other)) await bricks.remove(former, copy);
@@ -341,6 +353,6 @@ export class SplitBrainRepair {
 	}
 }
 
-/** One sentence on a failed repair, for the log. */
+/** Formats a failed repair as one log line. */
 export const repairFailed = (error: unknown): string =>
 	`split brain is not resolved yet: ${describeError(error).replaceAll(/\n\s*/g, '; ')}`;

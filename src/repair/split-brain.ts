@@ -1,43 +1,48 @@
-/** Split brain: finds which copies of a file contradict each other, and decides which one stays. Pure; ADR-0043 has GlusterFS's side. */
+/**
+ * Finds conflicts among the replicas of a file and chooses the winner. Pure. ADR-0043 describes GlusterFS' behaviour.
+ */
 import {compareVectors, formatVector, joinVectors, type VersionVector} from '../journal/vector.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Server, type ServerSet} from '../membership/server-set.ts';
 
-/** Which copy stays when versions can't decide. `most`: that of most servers; `newest`: the one changed last; `ask`: the admin chooses. */
+/**
+ * How to choose if the versions cannot be ordered. `most`: the version on most servers. `newest`: the one modified
+ * last. `ask`: the admin chooses.
+ */
 export const SPLIT_BRAIN_POLICIES = ['most', 'newest', 'ask'] as const;
 export type SplitBrainPolicy = (typeof SPLIT_BRAIN_POLICIES)[number];
 
 /**
- * `type`: a file here and a directory there. `gfid`: two files of one name. `data`, `metadata`: one file whose content, or whose
- * owner, mode or attributes differ.
+ * `type`: a file on one server and a directory on another. `gfid`: different files with the same name. `data`: one
+ * file with different contents. `metadata`: one file with different owners, modes or xattrs.
  */
 export type ConflictKind = 'type' | 'gfid' | 'data' | 'metadata';
 
-/** The changes that a server has and another one lacks, according to the first one's changelog (`trusted.afr.…`). */
+/** The numbers of changes that another server lacks, according to one server's changelog (`trusted.afr.*`). */
 export interface Blame {
 	readonly data: number;
 	readonly metadata: number;
 	readonly entries: number;
 }
 
-/** The file that one server has under a name. */
+/** One server's replica of a path. */
 export interface ServerCopy {
 	readonly server: NodeUuid;
 	/** 16 hexadecimal digits, from the gfid. */
 	readonly ino: string;
-	/** With the type of the file. */
+	/** File type and permission bits. */
 	readonly mode: number;
 	readonly mtimeMs: number;
-	/** Equal for equal content. */
+	/** A digest of the content. */
 	readonly content: string;
-	/** Equal for equal mode, owner and attributes. */
+	/** A digest of the mode, owner and xattrs. */
 	readonly attributes: string;
 	readonly blames: ReadonlyMap<NodeUuid, Blame>;
 }
 
 export interface Conflict {
 	readonly kind: ConflictKind;
-	/** The copies to choose from, in the order of the set. */
+	/** The candidate replicas, in set order. */
 	readonly copies: readonly ServerCopy[];
 }
 
@@ -46,9 +51,13 @@ const S_IFDIR = 0o040000;
 const S_IFLNK = 0o120000;
 const BLAME_DIGITS = 24;
 
+/** Whether a replica is a directory. */
 export const isDirectory = ({mode}: Pick<ServerCopy, 'mode'>): boolean => (mode & S_IFMT) === S_IFDIR;
 
-/** @param changelog 24 hexadecimal digits, three numbers; any other text blames no server */
+/**
+ * Parses a changelog's three counters.
+ * @param changelog 24 hexadecimal digits. Anything else yields zeros.
+ */
 export const parseBlame = (changelog: string | null): Blame => {
 	const part = (at: number): number => Number.parseInt(changelog!.slice(at, at + 8), 16);
 	return changelog?.length === BLAME_DIGITS
@@ -56,10 +65,10 @@ export const parseBlame = (changelog: string | null): Blame => {
 		: {data: 0, metadata: 0, entries: 0};
 };
 
-/** Where each number is in a changelog, in bytes. */
+/** Byte offset of each counter in a changelog. */
 export const PLACES = {data: 0, metadata: 4} as const;
 
-/** Whether each copy lacks something that another one has, so that no server can heal the others. */
+/** Whether every replica is blamed by another, so that none can be the heal source. */
 export const blameEachOther = (copies: readonly ServerCopy[], part: keyof Blame): boolean =>
 	copies.length > 0 &&
 	copies.every(({server}) =>
@@ -69,15 +78,15 @@ export const blameEachOther = (copies: readonly ServerCopy[], part: keyof Blame)
 const versionsIn = (copies: readonly ServerCopy[], of: (copy: ServerCopy) => unknown): number =>
 	new Set(copies.map(of)).size;
 
-/** The copies that blame another one. A copy that blames none is merely behind: the others have overwritten all that it holds. */
+/** Returns the replicas that blame another. One that blames none is merely outdated. */
 const contenders = (copies: readonly ServerCopy[], part: keyof Blame): readonly ServerCopy[] =>
 	copies.filter(({server, blames}) =>
 		[...blames].some(([blamed, blame]) => blamed !== server && blame[part] > 0),
 	);
 
 /**
- * The conflicts between the copies of one name that GlusterFS can't heal.
- * @param copies of the servers that have one, in the order of the set
+ * Returns the conflicts among the replicas of one path that GlusterFS cannot heal.
+ * @param replicas From the servers that have the path, in set order.
  */
 export const conflictsAmong = (copies: readonly ServerCopy[]): readonly Conflict[] => {
 	if (versionsIn(copies, ({mode}) => mode & S_IFMT) > 1) return [{kind: 'type', copies}];
@@ -87,7 +96,7 @@ export const conflictsAmong = (copies: readonly ServerCopy[]): readonly Conflict
 		.map(part => ({kind: part, copies: contenders(copies, part)}));
 };
 
-/** Equal for copies of which either may stay. */
+/** Returns a key that is equal for interchangeable replicas. */
 const versionKey = (kind: ConflictKind, {ino, content, attributes}: ServerCopy): string => {
 	switch (kind) {
 		case 'type':
@@ -102,24 +111,24 @@ const versionKey = (kind: ConflictKind, {ino, content, attributes}: ServerCopy):
 
 export interface Resolution {
 	readonly kind: ConflictKind;
-	/** The copy that stays. */
+	/** The replica that is retained. */
 	readonly winner: ServerCopy;
-	/** A copy of each version that loses. */
+	/** One replica of each losing version. */
 	readonly losers: readonly ServerCopy[];
-	/** The end of a sentence: `… stays because WHY`. */
+	/** The reason for the choice, as a clause that follows "because". */
 	readonly why: string;
 }
 
 export interface Choice {
 	readonly policy: SplitBrainPolicy;
 	readonly set: ServerSet;
-	/** Undefined: not known. */
+	/** Returns undefined if the version is unknown. */
 	readonly versionOf: (copy: ServerCopy) => VersionVector | undefined;
-	/** The server whose copies the admin wants to keep, if it has one. */
+	/** The server whose replica the admin prefers. */
 	readonly wanted?: NodeUuid | undefined;
 }
 
-/** Clocks of nodes that agree to less than this decide nothing (docs/OPERATING.md, `clock-differs`). */
+/** Modification times closer than this prove nothing, given clock skew (docs/OPERATING.md, `clock-differs`). */
 const CLOCK_TOLERANCE_MS = 10_000;
 
 type Group = readonly ServerCopy[];
@@ -133,7 +142,7 @@ const groupsOf = ({kind, copies}: Conflict): readonly Group[] => {
 	return [...groups.values()];
 };
 
-/** The group whose version contains all others; undefined when there is none, or a version is unknown. */
+/** Returns the group whose version dominates all others; undefined if none does or a version is unknown. */
 const dominant = (groups: readonly Group[], versionOf: Choice['versionOf']): Group | undefined => {
 	const versions = groups.map(group => {
 		const known = group.flatMap(copy => versionOf(copy) ?? []);
@@ -150,7 +159,10 @@ const newest = (groups: readonly Group[]): Group | undefined => {
 	return groups.find((_, i) => times.every((time, j) => i === j || times[i]! - time > CLOCK_TOLERANCE_MS));
 };
 
-/** The group with the most servers. Of equal ones, that of the first server in the set, without which a set of two acknowledges nothing. */
+/**
+ * Returns the largest group. A tie goes to the first server in the set, without which a set of two acknowledges
+ * nothing.
+ */
 const most = (groups: readonly Group[]): Group =>
 	groups.reduce((best, group) => (group.length > best.length ? group : best));
 
@@ -158,24 +170,30 @@ const choose = (
 	groups: readonly Group[],
 	{policy, versionOf, wanted}: Choice,
 ): readonly [Group, string] | undefined => {
-	if (groups.length === 1) return [groups[0]!, 'all are the same'];
+	if (groups.length === 1) return [groups[0]!, 'all replicas are identical'];
 	const contains = dominant(groups, versionOf);
 	if (contains !== undefined) {
 		const version = formatVector(joinVectors(contains.flatMap(copy => versionOf(copy) ?? [])));
-		return [contains, `its version contains the others: ${version}`];
+		return [contains, `it includes all changes of the others: ${version}`];
 	}
 	const asked = groups.find(group => group.some(({server}) => server === wanted));
 	if (asked !== undefined) return [asked, 'the admin chose that server'];
 	if (policy === 'ask') return undefined;
 	const latest = policy === 'newest' ? newest(groups) : undefined;
-	if (latest !== undefined) return [latest, "the versions can't decide, and it was changed last"];
+	if (latest !== undefined) return [latest, 'the versions cannot be ordered and it was modified last'];
 	const largest = most(groups);
 	return groups.some(group => group !== largest && group.length === largest.length)
-		? [largest, "the versions can't decide, as many servers have each, and this one comes first in the set"]
-		: [largest, "the versions can't decide, and most servers have it"];
+		? [
+				largest,
+				'the versions cannot be ordered, equally many servers have each, and that server comes first in the set',
+			]
+		: [largest, 'the versions cannot be ordered and most servers have it'];
 };
 
-/** Copies of one file that waits to be healed differ. Of a directory it is not known what is in it: each copy counts. */
+/**
+ * Deduplicates the replicas of one file, which differ while a heal is pending. Directories all count, since their
+ * contents are unknown.
+ */
 const differingIn = (group: Group): Group =>
 	group.filter(
 		(copy, i) =>
@@ -183,7 +201,7 @@ const differingIn = (group: Group): Group =>
 			group.findIndex(each => each.content === copy.content && each.attributes === copy.attributes) === i,
 	);
 
-/** @returns undefined when the admin has to choose */
+/** Chooses the winner of a conflict. Returns undefined if the admin has to choose. */
 export const resolve = (conflict: Conflict, choice: Choice): Resolution | undefined => {
 	const groups = groupsOf(conflict);
 	const chosen = choose(groups, choice);
@@ -197,8 +215,8 @@ export const resolve = (conflict: Conflict, choice: Choice): Resolution | undefi
 };
 
 /**
- * One number of a changelog to set; the others may have changed since somebody looked. All steps together make one copy the source of the
- * others.
+ * Sets one counter of one changelog. The other counters are left alone, since they may have changed since they were
+ * read.
  */
 export interface ChangelogStep {
 	readonly on: NodeUuid;
@@ -208,8 +226,8 @@ export interface ChangelogStep {
 }
 
 /**
- * The changelogs that make the winner heal the others: it blames them, and they don't blame it. If this is cut off, the order leaves a
- * split brain, which is found again.
+ * Returns the steps that make the winner the heal source: it blames the others, and they stop blaming it. In this
+ * order, an interruption leaves a split brain that is detected again.
  */
 export const preferSteps = (
 	part: 'data' | 'metadata',
@@ -232,10 +250,11 @@ export const preferSteps = (
 };
 
 /**
- * The steps that let GlusterFS 10.3 make a symbolic link on servers that lack it. When a server could not make the link, the others blame
- * it for the link's attributes. GlusterFS then fails to heal the link and everything else that is pending in its directory
- * (`afr_selfheal_recreate_entry`, observed). Without that blame it makes the link.
- * @param servers that could be asked
+ * Returns the steps that let GlusterFS 10.3 create a symbolic link on the servers that lack it.
+ * If a server failed to create the link, the others blame it for the link's metadata. GlusterFS then fails to heal the
+ * link and everything else pending in its directory (`afr_selfheal_recreate_entry`, observed). Clearing that blame
+ * unblocks it.
+ * @param servers The reachable servers.
  */
 export const unmadeLinkSteps = (
 	copies: readonly ServerCopy[],
@@ -253,32 +272,39 @@ export const unmadeLinkSteps = (
 
 const KINDS: Readonly<Record<ConflictKind, string>> = {
 	type: 'is a file on one server and a directory on another',
-	gfid: 'was made on several servers',
-	data: 'has several contents',
-	metadata: 'has several owners, modes or attributes',
+	gfid: 'was created independently on several servers',
+	data: 'has conflicting contents',
+	metadata: 'has conflicting owners, modes or attributes',
 };
 
-/** A sentence for the log, `reason` and `hfs_config plan`. @param path as people read it */
+/**
+ * Describes a conflict for the log and for `hfs_config plan`.
+ * @param path Formatted for display.
+ */
 export const describeConflict = (path: string, kind: ConflictKind): string => `${path} ${KINDS[kind]}`;
 
+/** Describes a conflict, its winner and the quarantined versions, for the log and for `hfs_config plan`. */
 export const describeResolution = (
 	path: string,
 	{kind, winner, losers, why}: Resolution,
 	nameOf: (server: NodeUuid) => string,
 ): string =>
-	`${describeConflict(path, kind)}; that of ${nameOf(winner.server)} stays because ${why}${
+	`${describeConflict(path, kind)}; keeping the version on ${nameOf(winner.server)} because ${why}${
 		losers.length === 0
 			? ''
-			: `; that of ${losers.map(({server}) => nameOf(server)).join(', ')} goes to the quarantine`
+			: `; quarantining the ${losers.length === 1 ? 'version' : 'versions'} on ${losers.map(({server}) => nameOf(server)).join(', ')}`
 	}`;
 
-/** Names a server for people. */
+/** Returns a function that maps a server's UUID to its address, or to the UUID if it is not in the set. */
 export const namesIn =
 	({servers}: ServerSet) =>
 	(uuid: NodeUuid): string =>
 		servers.find((server: Server) => server.uuid === uuid)?.address ?? uuid;
 
-/** Describes each server's copy under a name, and its blames, for the log. @param asked the servers that could be reached */
+/**
+ * Describes each server's replica and its blame, for the log.
+ * @param reachable The servers that could be queried.
+ */
 export const describeCopies = (
 	copies: readonly ServerCopy[],
 	set: ServerSet,

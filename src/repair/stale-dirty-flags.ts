@@ -1,6 +1,6 @@
 /**
- * Removes the marks of changes that were cut off, with a client (docs/adr/0055) or with a server's power (0069), so that they don't spoil
- * the heal of a server that is away.
+ * Clears the dirty flags of transactions interrupted by a client crash (ADR-0055) or a power failure (ADR-0069), so
+ * that they do not corrupt the heal of a server that is down.
  */
 import {describeError} from '../errors.ts';
 import {type ChangeMarks} from '../gluster/dirty-flags.ts';
@@ -8,18 +8,19 @@ import {seesAll} from '../heal/probe.ts';
 import {type Node} from '../heal/controller-state.ts';
 import {repeat} from '../util/repeat.ts';
 
-/** Each look reads one directory of the brick. */
+/** Each check reads one directory of the brick. */
 const TURNS = {everyMs: 1000, share: 10, restMaxMs: 10_000};
-/** Longer than a change takes as a rule. A change that goes on afterwards does no harm. */
+/** Longer than a transaction normally takes. Clearing the flag of one that is still running is harmless. */
 const OLD_MS = 3000;
-/** While all servers are up, GlusterFS removes most marks itself within some seconds. */
+/** While all servers are up, GlusterFS clears most flags itself within a few seconds. */
 const OLD_WITH_ALL_MS = 10_000;
-/** While the node is healthy only one turn in so many looks at the brick: marks have to be OLD_WITH_ALL_MS old anyway. */
+/** A healthy node checks the brick only every this many ticks, since flags must be STALE_WITH_ALL_UP_MS old anyway. */
 const HEALTHY_TURNS = 3;
-/** The most names in one call. */
+/** Maximum names per lookup call. */
 const NAMES_MAX = 200;
 const LOOK_TIMEOUT_MS = 10_000;
 
+/** Periodically clears stale dirty flags on the local brick, and has AFR reconcile the affected directories. */
 export class DeadChanges {
 	readonly #node: Node;
 	readonly #marks: ChangeMarks;
@@ -33,10 +34,12 @@ export class DeadChanges {
 		this.#marks = marks;
 	}
 
+	/** Starts the background loop. */
 	start(): void {
 		this.#end = repeat(this.#node.paced(TURNS, 'the cluster'), async () => (this.#turning = this.#turn()));
 	}
 
+	/** Stops the loop and waits for the current tick. */
 	async stop(): Promise<void> {
 		this.#end();
 		await this.#turning;
@@ -49,22 +52,28 @@ export class DeadChanges {
 		const isHealthy = gate.state === 'open' && !gate.degraded;
 		if (brick === undefined || (isHealthy && ++this.#turns % HEALTHY_TURNS !== 0)) return;
 		try {
-			// While a server is away, the list of what it lacks may be long, and nothing is healed.
+			// While a server is down, its list of pending heals can be long, and nothing can be healed anyway.
 			const areAllUp = current?.set !== undefined && seesAll(look, current.set);
 			const taken = await (areAllUp
 				? this.#marks.takeOld(brick, OLD_WITH_ALL_MS, ['dirty', 'xattrop'])
 				: this.#marks.takeOld(brick, OLD_MS, ['dirty']));
-			if (taken > 0) ports.log(`a client died in the middle of changes; directories concerned: ${taken}`);
+			if (taken > 0)
+				ports.log(
+					`cleared stale dirty flags that a crashed client left in ${taken} ${taken === 1 ? 'directory' : 'directories'}`,
+				);
 			if (areAllUp) await this.#finish(brick);
 			this.#problem = '';
 		} catch (error) {
-			const problem = `changes that clients died in: ${describeError(error)}`;
+			const problem = `cannot clean up after interrupted changes: ${describeError(error)}`;
 			if (problem !== this.#problem) ports.log(problem);
 			this.#problem = problem;
 		}
 	}
 
-	/** Has AFR complete or undo each change that was cut off. What AFR can't settle is repaired as split brain (repair-schedule.ts). */
+	/**
+	 * Has AFR complete or roll back each interrupted change. Names that it cannot reconcile are repaired as split brain
+	 * (repair-schedule.ts).
+	 */
 	async #finish(brick: string): Promise<void> {
 		const {current, contradictory} = this.#node;
 		if (current?.connection === undefined) return;
@@ -82,7 +91,7 @@ export class DeadChanges {
 			if (isWhole) await this.#marks.whole(brick, gfid);
 		}
 		for (const name of found) contradictory.add(name);
-		// Forgets names that another server has repaired.
+		// Drop names that another server has repaired.
 		for (const name of contradictory) if (!found.has(name)) contradictory.delete(name);
 	}
 }

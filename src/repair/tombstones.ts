@@ -1,23 +1,23 @@
 /**
- * Finds out from the journals of all nodes whether files and names are gone, or were changed or given again since. Must be right in whatever
- * order the nodes' journals are read, because what is gone is removed. No I/O.
+ * Determines from the journals of all nodes whether a file or name is really gone, or was changed or reused since. The
+ * result must not depend on the order in which journals are read, because it authorizes a removal. No I/O.
  */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type SegmentItem, type JournalRecord, REMOVING, SEGMENTS_MAX} from '../journal/format.ts';
 import {COMING, directoriesGiven, nameOf} from '../journal/rename-tracking.ts';
 import {type VersionVector} from '../journal/vector.ts';
 
-/** A name is asked for with a slash before it: inode numbers have none. */
+/** Returns the key for a path. The leading slash distinguishes it from an inode number. */
 export const askedName = (path: Uint8Array): string => `/${nameOf(path)}`;
 
-/** The last record's facts about a file or a name. */
+/** A journal event for a file or a name. */
 interface LastWord {
-	/** Whether the file was removed, or has left the name. */
+	/** Whether the file was removed or renamed away. */
 	readonly isGone: boolean;
 	readonly node: NodeUuid;
 	readonly counter: number;
 	readonly timeMs: number;
-	/** The other nodes' changes that the node knew. */
+	/** The changes of other nodes that this node had seen. */
 	readonly seen: VersionVector | undefined;
 }
 
@@ -30,28 +30,28 @@ const wordsOf = ({operation, path, to, after}: JournalRecord): ReadonlyArray<rea
 	return words;
 };
 
-/** Whether the node that made a change knew the other one. */
+/** Whether the node that made the first change had seen the second. */
 const isAware = (one: LastWord, other: LastWord): boolean =>
 	(one.node === other.node ? one.counter : (one.seen?.get(other.node) ?? 0)) >= other.counter;
 
-/** Clocks differ, so times decide only between changes whose nodes did not know of each other's. */
+/** Orders events causally. Clocks differ, so timestamps only order concurrent events. */
 const isBefore = (one: LastWord, other: LastWord): boolean =>
 	!isAware(one, other) && (isAware(other, one) || one.timeMs < other.timeMs);
 
-/** Takes the entries of each node's journal in their order, in any number of parts. */
+/** Collects the journal events for a set of files and names, and decides whether a removal was the last one. */
 export class LastWords {
 	readonly #followedSinceMs: number;
 	readonly #words: ReadonlyMap<string, LastWord[]>;
 	readonly #seen = new Map<NodeUuid, VersionVector>();
 	readonly #segments = new Map<NodeUuid, number>();
-	/** The names among what is asked for. */
+	/** The keys that are paths. */
 	readonly #names: readonly string[];
 	/** The time of each node's oldest record. */
 	readonly #begins = new Map<NodeUuid, number>();
 
 	/**
-	 * @param asked inode numbers of removed files, and names (by `askedName`) that files have left
-	 * @param followedSinceMs since when the caller has heard of each change soon, ms since 1970
+	 * @param keys Inode numbers of removed files, and former names as from `toNameKey`.
+	 * @param followedSinceMs Since when the caller has been following the journals, in ms since the epoch.
 	 */
 	constructor(asked: Iterable<string>, followedSinceMs: number) {
 		this.#words = new Map([...asked].map(each => [each, []]));
@@ -59,6 +59,7 @@ export class LastWords {
 		this.#followedSinceMs = followedSinceMs;
 	}
 
+	/** Consumes a node's journal entries, in order, in any number of parts. */
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
@@ -74,18 +75,23 @@ export class LastWords {
 		}
 	}
 
-	/** @param timeMs when the file was removed, or left the name, as far as the caller knows */
+	/**
+	 * Whether a file or name is certainly gone.
+	 * @param timeMs When it was removed or renamed away, as far as the caller knows.
+	 */
 	isGone(asked: string, timeMs: number): boolean {
-		// The record by which somebody was given the name again may be no more.
+		// The record that reused the name may have been pruned.
 		if (timeMs < Math.min(this.#followedSinceMs, this.#completeSinceMs())) return false;
 		const words = this.#words.get(asked) ?? [];
 		const others = words.filter(word => !word.isGone);
-		// That of the removal may be no more, either.
+		// The record of the removal may have been pruned too.
 		if (others.length === words.length) return others.every(other => other.timeMs < timeMs);
 		return words.some(word => word.isGone && others.every(other => isBefore(other, word)));
 	}
 
-	/** Since when no record is missing: a node that has many segments has removed older ones. */
+	/**
+	 * Returns the time since which the journals are complete. A node with SEGMENTS_MAX segments has pruned older ones.
+	 */
 	#completeSinceMs(): number {
 		const cut = [...this.#begins].filter(([node]) => (this.#segments.get(node) ?? 0) >= SEGMENTS_MAX);
 		return Math.max(0, ...cut.map(([, timeMs]) => timeMs));

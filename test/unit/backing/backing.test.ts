@@ -19,7 +19,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import test, {type ExecutionContext} from 'ava';
-import {errorCodeOf} from '../../../src/errors.ts';
+import {describeError, errorCodeOf} from '../../../src/errors.ts';
 import {Backings, entriesOf, errnoOf, openBacking, type Backing} from '../../../src/backing/backing.ts';
 
 const T = {timeoutMs: 30_000};
@@ -34,12 +34,12 @@ const setUp = async (t: ExecutionContext): Promise<{root: string; backing: Backi
 	return {root, backing};
 };
 
-test('writes whole files with exactly the mode asked for, and leaves nothing beside them', async t => {
+test('writes whole files with exactly the requested mode and leaves no temporary files', async t => {
 	const {root, backing} = await setUp(t);
 	await backing.call('writeAtomic', ['a', Buffer.from('one'), 0o666], T);
 	await backing.call('writeAtomic', ['a', Buffer.from('two'), 0o666], T);
 	t.is(await readFile(join(root, 'a'), 'utf8'), 'two');
-	t.is((await stat(join(root, 'a'))).mode & 0o7777, 0o666, 'the umask does not count');
+	t.is((await stat(join(root, 'a'))).mode & 0o7777, 0o666, 'the umask is ignored');
 	t.true(await backing.call('mkdir', ['d', 0o1777], T));
 	t.is((await stat(join(root, 'd'))).mode & 0o7777, 0o1777);
 	t.false(await backing.call('mkdir', ['d', 0o700], T));
@@ -51,7 +51,7 @@ test('writes whole files with exactly the mode asked for, and leaves nothing bes
 	t.deepEqual(await readdir(root), ['a', 'd']);
 });
 
-test('writes files with the longest names', async t => {
+test('writes files with names of maximum length', async t => {
 	const {root, backing} = await setUp(t);
 	const [a, b] = ['a'.repeat(255), 'b'.repeat(255)];
 	await backing.call('writeAtomic', [a, 'one', 0o600], T);
@@ -59,7 +59,7 @@ test('writes files with the longest names', async t => {
 	t.deepEqual(await readdir(root), [a, b]);
 });
 
-test('of several exclusive writers one wins', async t => {
+test('lets exactly one of several exclusive writers win', async t => {
 	const {root, backing} = await setUp(t);
 	await using other = openBacking({root});
 	const won = await Promise.all(
@@ -72,7 +72,7 @@ test('of several exclusive writers one wins', async t => {
 	t.deepEqual(await readdir(root), ['e']);
 });
 
-test('what is missing is null or false, not an error', async t => {
+test('returns null or false for missing files instead of throwing', async t => {
 	const {backing} = await setUp(t);
 	t.is(await backing.call('read', ['x', 10], T), null);
 	t.is(await backing.call('list', ['x/y'], T), null);
@@ -82,7 +82,7 @@ test('what is missing is null or false, not an error', async t => {
 	t.is(await backing.call('getxattr', ['', 'user.x'], T), null);
 });
 
-test('reads no more than is allowed, and regular files only', async t => {
+test('reads only regular files within the size limit', async t => {
 	const {root, backing} = await setUp(t);
 	await writeFile(join(root, 'a'), '0123456789');
 	t.is((await backing.call('read', ['a', 10], T))?.toString(), '0123456789');
@@ -97,13 +97,13 @@ test('reads no more than is allowed, and regular files only', async t => {
 	t.is(await backing.call('read', ['/proc/self/x'.slice(1), 10], T), null);
 });
 
-test('paths that leave the root are refused', async t => {
+test('rejects paths that escape from the root', async t => {
 	const {backing} = await setUp(t);
 	for (const path of ['..', '../x', 'a/../../x', '/etc/passwd', 'a\0b'])
 		t.is(errnoOf(await t.throwsAsync(backing.call('read', [path, 10], T), undefined, path)), 'EINVAL', path);
 });
 
-test('lists a directory with stamps that any change moves, but not a change in a directory below', async t => {
+test('lists entries with stamps that reflect any change except one inside a subdirectory', async t => {
 	const {root, backing} = await setUp(t);
 	await mkdir(join(root, 'd'));
 	await writeFile(join(root, 'd/a'), 'one');
@@ -126,7 +126,7 @@ test('lists a directory with stamps that any change moves, but not a change in a
 	const {atime, mtime} = await stat(join(root, 'd/a'));
 	const moved = async (name: string, change: () => Promise<unknown>): Promise<boolean> => {
 		const stamp = (await look()).get(name)?.stamp;
-		// Times have the grain of the kernel's clock.
+		// Timestamps have the granularity of the kernel's clock.
 		await delay(20);
 		await change();
 		return (await look()).get(name)?.stamp !== stamp;
@@ -142,7 +142,7 @@ test('lists a directory with stamps that any change moves, but not a change in a
 	await t.throwsAsync(entriesOf(backing, Buffer.from('../x'), T));
 });
 
-test('removes, moves, tells attributes and space', async t => {
+test('removes and renames files, and reports attributes and free space', async t => {
 	const {root, backing} = await setUp(t);
 	await mkdir(join(root, 'd', 'e'), {recursive: true});
 	await writeFile(join(root, 'd', 'f'), 'x');
@@ -159,7 +159,7 @@ test('removes, moves, tells attributes and space', async t => {
 	t.true(space.totalBytes >= space.availableBytes && space.totalBytes > 0);
 });
 
-test('gives a new name only when nothing has it, also when it was cut off in between', async t => {
+test('renames only to a free name, and resumes an interrupted rename', async t => {
 	const {root, backing} = await setUp(t);
 	const at = (...names: string[]): string => join(root, ...names);
 	await mkdir(at('s', 'd'), {recursive: true});
@@ -183,7 +183,7 @@ test('gives a new name only when nothing has it, also when it was cut off in bet
 		t.true((await readdir(at('s'))).includes(name));
 		await rm(at(name), {recursive: true});
 	}
-	// Cut off behind its first half: the file has both names, the directory's name is claimed.
+	// State after an interruption: the file has both names, and the directory's name is reserved.
 	await link(at('s', 'f'), at('f'));
 	await link(at('s', 'l'), at('l'));
 	await mkdir(at('d'), {mode: 0});
@@ -197,7 +197,7 @@ test('gives a new name only when nothing has it, also when it was cut off in bet
 	t.deepEqual(await readdir(at('s')), []);
 });
 
-test('makes symbolic links, and changes the owner of the name itself', async t => {
+test('creates symbolic links and changes the owner of the link itself', async t => {
 	const {root, backing} = await setUp(t);
 	await backing.call('symlink', ['../anywhere', 'link'], T);
 	t.is(await readlink(join(root, 'link')), '../anywhere');
@@ -207,7 +207,7 @@ test('makes symbolic links, and changes the owner of the name itself', async t =
 	await t.throwsAsync(backing.call('symlink', ['x', 'link'], T));
 });
 
-test('a lock is held against another backing until it is given back', async t => {
+test('excludes another backing from a lock until it is released', async t => {
 	const {root, backing} = await setUp(t);
 	const other = openBacking({root});
 	t.true(await backing.call('tryLock', ['l'], T));
@@ -219,7 +219,7 @@ test('a lock is held against another backing until it is given back', async t =>
 	t.true(await backing.call('tryLock', ['l'], T));
 });
 
-/** To read it takes much longer than a millisecond. */
+/** Large enough that reading takes much longer than a millisecond. */
 const BIG_BYTES = 1 << 26;
 const withBigFile = async (t: ExecutionContext): Promise<{root: string; backing: Backing}> => {
 	const made = await setUp(t);
@@ -241,32 +241,29 @@ const untilAnswered = async (backing: Backing): Promise<void> => {
 	for (const end = performance.now() + 60_000; backing.silent && performance.now() < end;) await delay(5);
 };
 
-test.serial(
-	'after a late call it is silent, refuses calls at once, and recovers with the answer',
-	async t => {
-		const {backing} = await withBigFile(t);
-		// An answer that has come in while this process was held up is in time.
-		while (!backing.silent)
-			await backing.call('read', ['big', BIG_BYTES], {timeoutMs: 1}).catch((error: unknown) => {
-				t.is(errorCodeOf(error), 'HEKAFS_TIMEOUT');
-			});
-		await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_TIMEOUT'});
-		await untilAnswered(backing);
-		t.deepEqual(await backing.call('list', [''], T), ['big']);
-	},
-);
+test.serial('fails calls at once while one is overdue, and recovers when it completes', async t => {
+	const {backing} = await withBigFile(t);
+	// A call that completed while this process was stalled counts as on time.
+	while (!backing.silent)
+		await backing.call('read', ['big', BIG_BYTES], {timeoutMs: 1}).catch((error: unknown) => {
+			t.is(errorCodeOf(error), 'HEKAFS_TIMEOUT');
+		});
+	await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_TIMEOUT'});
+	await untilAnswered(backing);
+	t.deepEqual(await backing.call('list', [''], T), ['big']);
+});
 
-test.serial('a call that was not begun in time is never done', async t => {
+test.serial('never runs a call that timed out in the queue', async t => {
 	const {root, backing} = await withBigFile(t);
 	const first = backing.call('read', ['big', BIG_BYTES], T);
 	await t.throwsAsync(backing.call('mkdir', ['late', 0o700], {timeoutMs: 1}), {code: 'HEKAFS_TIMEOUT'});
-	t.false(backing.silent, 'the one before it is still in time');
+	t.false(backing.silent, 'the running call is still within its deadline');
 	t.is((await first)?.length, BIG_BYTES);
 	t.true(await backing.call('mkdir', ['next', 0o700], T));
 	t.deepEqual(await readdir(root), ['big', 'next']);
 });
 
-test.serial('those that wait behind a late call fail with it', async t => {
+test.serial('fails the calls queued behind an overdue call', async t => {
 	const {root, backing} = await withBigFile(t);
 	const late = backing.call('read', ['big', BIG_BYTES], {timeoutMs: 1});
 	const behind = backing.call('mkdir', ['behind', 0o700], T);
@@ -278,7 +275,7 @@ test.serial('those that wait behind a late call fail with it', async t => {
 });
 
 test.serial(
-	'a lock does not outlive a late call: unlocking that fails is done later, and one that comes late is given back',
+	'leaks no lock after a timeout: a failed unlock runs later, and a late lock is released',
 	async t => {
 		const {root, backing} = await withBigFile(t);
 		await using other = openBacking({root});
@@ -296,7 +293,7 @@ test.serial(
 		await Promise.allSettled([read(), read(), backing.call('unlock', ['own'], {timeoutMs: 1})]);
 		t.true(await becomesFree(other, 'own'));
 
-		// The lock takes several turns of this thread, each of which is longer than the deadline.
+		// Locking takes several event loop iterations, each of which now exceeds the deadline.
 		let isSlow = true;
 		const dawdle = (): void => {
 			block(3);
@@ -310,7 +307,7 @@ test.serial(
 	},
 );
 
-test.serial('the time in which this thread is busy does not make a call late', async t => {
+test.serial('does not count a blocked event loop against the deadline', async t => {
 	const {root, backing} = await setUp(t);
 	await writeFile(join(root, 'a'), 'content');
 	const read = backing.call('read', ['a', 10], {timeoutMs: 1000});
@@ -318,7 +315,7 @@ test.serial('the time in which this thread is busy does not make a call late', a
 	t.is((await read)?.toString(), 'content');
 });
 
-test('closed, it answers calls with an error and may be closed again', async t => {
+test('rejects calls after it is closed, and can be closed twice', async t => {
 	const {backing} = await setUp(t);
 	const running = backing.call('list', [''], T);
 	const outcome = t.throwsAsync(running, {code: 'HEKAFS_NOT_RUNNING'});
@@ -328,7 +325,7 @@ test('closed, it answers calls with an error and may be closed again', async t =
 	await backing[Symbol.asyncDispose]();
 });
 
-test('it stays with the directory that it has opened, and a missing root is not an empty one', async t => {
+test('stays with the directory it opened, and does not treat a missing root as empty', async t => {
 	const {root, backing} = await setUp(t);
 	await backing.call('mkdir', ['first', 0o700], T);
 	await rename(root, `${root}-moved`);
@@ -341,13 +338,13 @@ test('it stays with the directory that it has opened, and a missing root is not 
 	t.deepEqual(await late.call('list', [''], T), []);
 });
 
-test('a directory on another device than the mount that was meant is refused', async t => {
+test('rejects a root that is not on the expected device', async t => {
 	const {root} = await setUp(t);
 	await using backing = openBacking({root, connection: 1_048_000});
 	await t.throwsAsync(backing.call('list', [''], T), {code: 'HEKAFS_MOUNT_LOST'});
 });
 
-test('closed during a call, it ends its locks after that call', async t => {
+test('releases its locks after the running call when closed during one', async t => {
 	const {root, backing} = await withBigFile(t);
 	await using other = openBacking({root});
 	t.true(await backing.call('tryLock', ['l'], T));
@@ -357,7 +354,20 @@ test('closed during a call, it ends its locks after that call', async t => {
 	t.true(await becomesFree(other, 'l'));
 });
 
-test('each user of a mount keeps one backing of its own, and all end with the mount', async t => {
+test('names the operation and a relative path in errors, never a /proc/self/fd path', async t => {
+	const {root, backing} = await setUp(t);
+	await mkdir(join(root, 'd/e'), {recursive: true});
+	t.is(
+		describeError(await t.throwsAsync(backing.call('remove', ['d'], T))),
+		`cannot remove d in ${root}: ENOTEMPTY: directory not empty, rmdir './d'`,
+	);
+	t.regex(
+		describeError(await t.throwsAsync(backing.call('append', ['', Buffer.from('x'), 0o600], T))),
+		/: EISDIR: open '\.'$/,
+	);
+	t.notRegex(describeError(await t.throwsAsync(backing.call('moveNew', ['no', 'd/f'], T))), /\/proc\//);
+});
+test('gives each user of a mount its own backing and closes them all together', async t => {
 	const backings = new Backings({root: (await setUp(t)).root});
 	const [one, other] = [backings.of('one'), backings.of('other')];
 	t.is(backings.of('one'), one);

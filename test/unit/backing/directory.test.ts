@@ -1,4 +1,4 @@
-/** What can be asked of a backing directory. */
+/** The calls of a backing directory. */
 import {createHash} from 'node:crypto';
 import {
 	link,
@@ -21,10 +21,10 @@ import {type Backing, entriesOf, openBacking} from '../../../src/backing/backing
 import {BackingDirectory} from '../../../src/backing/directory.ts';
 
 const T = {timeoutMs: 30_000};
-/** Longer than `SETTLED_AFTER_MS` in src/backing/read-cache.ts. */
+/** Longer than `STABLE_AFTER_MS` in src/backing/read-cache.ts. */
 const SETTLED_MS = 2500;
 
-test('states: each path gets its own answer: in several directories, odd names, what is missing, links not followed', async t => {
+test('states: handles several directories, odd names and missing files, and follows no links', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-backing-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await mkdir(join(root, 'a/b'), {recursive: true});
@@ -64,7 +64,7 @@ test('states: each path gets its own answer: in several directories, odd names, 
 	});
 });
 
-test('entries: a directory that takes longer than a call may is listed in parts, though names come and go meanwhile', async t => {
+test('entries: lists a slow directory in pages while names are added and removed', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-entries-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	for (const name of ['c', '\xff', 'a', 'd', 'b'])
@@ -77,7 +77,7 @@ test('entries: a directory that takes longer than a call may is listed in parts,
 				await rm(join(root, 'b'));
 				await writeFile(join(root, 'aa'), '');
 			}
-			// The cast: the same arguments, but no time.
+			// The cast: the same arguments, but with a time budget of zero.
 			return backing.call(name, [...args.slice(0, -1), 0] as unknown as typeof args, options);
 		},
 	};
@@ -86,10 +86,10 @@ test('entries: a directory that takes longer than a call may is listed in parts,
 		found?.map(({name}) => Buffer.from(name).toString('latin1')),
 		['a', 'c', 'd', '\xff'],
 	);
-	t.is(calls, 4, 'a name for each');
+	t.is(calls, 4, 'one name per call');
 });
 
-test('filesAgain: names and contents, without what is being written; a replaced one is seen at once', async t => {
+test('filesAgain: skips dot files and sees a replaced file at once', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-files-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
@@ -106,16 +106,16 @@ test('filesAgain: names and contents, without what is being written; a replaced 
 	await rename(join(root, 'd/.new'), join(root, 'd/a'));
 	t.deepEqual(await look(), ['a: new', 'b: of b']);
 
-	// By now the directory has been the same for so long that what was read is remembered.
+	// After this delay the directory counts as stable, so its contents are cached.
 	await delay(SETTLED_MS);
 	t.deepEqual(await look(), ['a: new', 'b: of b']);
 	await writeFile(join(root, 'd/b'), 'in place');
-	t.deepEqual(await look(), ['a: new', 'b: of b'], 'the directory is the same');
+	t.deepEqual(await look(), ['a: new', 'b: of b'], 'the directory is unchanged');
 	await rm(join(root, 'd/a'));
 	t.deepEqual(await look(), ['b: in place']);
 });
 
-test('a directory that is asked again and again is not taken for the one that has its name now', async t => {
+test('does not confuse a cached directory with its replacement', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-exchanged-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	const make = async (directory: string, content: string): Promise<void> => {
@@ -140,13 +140,13 @@ test('a directory that is asked again and again is not taken for the one that ha
 	t.is(await removed(), 5);
 });
 
-test('filesAgain does not remember that a file was denied once', async t => {
+test('filesAgain: does not cache a spurious ENOENT', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-denied-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await mkdir(join(root, 'd'));
 	await writeFile(join(root, 'd/a'), '');
 	await delay(SETTLED_MS);
-	/** GlusterFS denies files for a moment while servers come and go. */
+	/** GlusterFS briefly returns spurious ENOENT while servers connect or disconnect. */
 	class Denying extends BackingDirectory {
 		isDenying = true;
 		override async readAgain(path: string, maxBytes: number): Promise<Buffer | null> {
@@ -160,7 +160,7 @@ test('filesAgain does not remember that a file was denied once', async t => {
 	t.is((await directory.filesAgain('d', 99, 9, Infinity))?.length, 1);
 });
 
-test('append lands in the file that has the name, also after it was replaced or removed; few stay open, and none when the backing ends', async t => {
+test('append: follows a replaced or removed file, and keeps few descriptors open until it is closed', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-growing-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	const isOpen = async (): Promise<string[]> => {
@@ -192,7 +192,7 @@ test('append lands in the file that has the name, also after it was replaced or 
 		t.deepEqual(
 			await isOpen(),
 			[join(root, 'a'), join(root, 'c')],
-			'the one that was not used for longest is closed',
+			'the least recently used descriptor is closed',
 		);
 		await t.throwsAsync(append('missing/d', '1'), {code: 'HEKAFS_STATE_UNREADABLE'});
 		t.is(await append('a', ' six'), 13);
@@ -200,7 +200,7 @@ test('append lands in the file that has the name, also after it was replaced or 
 	t.deepEqual(await isOpen(), []);
 });
 
-test('keep: contents are kept as long as there is time, at least one; what fails is told to who asks for it first', async t => {
+test('keep: archives at least one file within its budget, and throws only for the first path', async t => {
 	const root = await mkdtemp('/dev/shm/hekafs-backing-');
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
@@ -217,10 +217,10 @@ test('keep: contents are kept as long as there is time, at least one; what fails
 	t.is((await readdir(join(root, 'objects'))).length, 2);
 	t.deepEqual(await keep(['a', 'b'], 0), [1]);
 	t.deepEqual(await keep(['a', '../b', 'b'], 5000), [1]);
-	await t.throwsAsync(keep(['../b', 'b'], 5000), {message: /^keep below/});
+	await t.throwsAsync(keep(['../b', 'b'], 5000), {message: /^cannot archive files in/});
 });
 
-test('keep: the directory of contents, which may be long, is listed once', async t => {
+test('keep: lists the object directory only once', async t => {
 	const root = await mkdtemp('/dev/shm/hekafs-backing-');
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await using backing = openBacking({root});
@@ -230,20 +230,20 @@ test('keep: the directory of contents, which may be long, is listed once', async
 		return backing.call('keep', [[Buffer.from('f')], 'objects', 1000, 5000], T);
 	};
 	await keep('one');
-	// What somebody else makes there is not expected, and so found when the file is made.
+	// A file created by another writer is not in the cached listing, so the exclusive create fails.
 	await writeFile(join(root, 'objects', createHash('sha256').update('two').digest('hex')), '');
-	await t.throwsAsync(keep('two'), {message: /^keep below/});
+	await t.throwsAsync(keep('two'), {message: /^cannot archive files in/});
 	await t.notThrowsAsync(keep('two'));
 });
 
-test('keep: a file that gives EIO, as one in split brain does, is passed over', async t => {
+test('keep: skips a file that fails with EIO, as in split brain', async t => {
 	// Nothing is mapped at the beginning of a process's memory.
 	await using backing = openBacking({root: '/proc/self'});
 	t.deepEqual(await backing.call('keep', [[Buffer.from('mem')], 'objects', 1000, 1000], T), [null]);
 	await t.throwsAsync(backing.call('read', ['mem', 1000], T));
 });
 
-test('removeIfSame goes by its inode number; a directory when it is empty', async t => {
+test('removeIfSame: removes only the given inode, and a directory only if it is empty', async t => {
 	const root = await mkdtemp(join(tmpdir(), 'hekafs-backing-'));
 	t.teardown(async () => rm(root, {recursive: true, force: true}));
 	await mkdir(join(root, '.hekafs'));
@@ -267,19 +267,4 @@ test('removeIfSame goes by its inode number; a directory when it is empty', asyn
 	t.true(await remove('d', directory));
 	t.deepEqual((await readdir(root)).toSorted(), ['.hekafs', 'other-name']);
 	t.deepEqual(await readdir(join(root, '.hekafs')), []);
-});
-
-test('setChangelog: a file that has taken the name since it was looked at is left alone', async t => {
-	const root = await mkdtemp(join(tmpdir(), 'hekafs-backing-'));
-	t.teardown(async () => rm(root, {recursive: true, force: true}));
-	for (const name of ['f', 'next']) await writeFile(join(root, name), '');
-	await using backing = openBacking({root});
-	const [path, attribute] = [Buffer.from('f'), 'user.changelog'];
-	const look = async () => (await backing.call('copyOf', [path, [attribute]], T))!;
-	const {ino} = await look();
-	await backing.call('setChangelog', [path, ino, attribute, 4, 1], T);
-	t.deepEqual((await look()).changelogs, ['000000000000000100000000']);
-	await rename(join(root, 'next'), join(root, 'f'));
-	await backing.call('setChangelog', [path, ino, attribute, 4, 1], T);
-	t.deepEqual((await look()).changelogs, [null]);
 });

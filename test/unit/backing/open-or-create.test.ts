@@ -21,7 +21,7 @@ class Directory implements Disposable {
 	}
 }
 
-test('a file that exists is opened as it is', t => {
+test('opens an existing file without O_CREAT', t => {
 	using directory = new Directory();
 	const asked: number[] = [];
 	const fd = openOrCreate(directory.file, flags => {
@@ -32,7 +32,7 @@ test('a file that exists is opened as it is', t => {
 	t.deepEqual(asked, [0]);
 });
 
-test('a file that lookups deny, and the listing has, is not made a second time', t => {
+test('does not create a listed file after a spurious ENOENT', t => {
 	using directory = new Directory();
 	directory.makeFile();
 	const asked = new Set<number>();
@@ -44,11 +44,11 @@ test('a file that lookups deny, and the listing has, is not made a second time',
 		});
 	};
 	t.is(denied(1), FD);
-	t.is(denied(Number.POSITIVE_INFINITY), -ERRNO.ENOTCONN, 'not that it is missing');
+	t.is(denied(Number.POSITIVE_INFINITY), -ERRNO.ENOTCONN, 'not ENOENT');
 	t.deepEqual([...asked], [0]);
 });
 
-test('a missing file is made, by one of several', t => {
+test('creates a missing file, or opens it after losing the race', t => {
 	using directory = new Directory();
 	t.is(
 		openOrCreate(directory.file, flags => (flags === 0 ? -ERRNO.ENOENT : FD)),
@@ -61,10 +61,10 @@ test('a missing file is made, by one of several', t => {
 		wasMade = true;
 		return -ERRNO.EEXIST;
 	});
-	t.is(lost, FD, 'that of another one');
+	t.is(lost, FD, 'the file that the other writer created');
 });
 
-test('errors are passed on, and it ends', t => {
+test('passes errors through and gives up after a few attempts', t => {
 	using directory = new Directory();
 	t.is(
 		openOrCreate(directory.file, () => -ERRNO.EACCES),
@@ -83,6 +83,6 @@ test('errors are passed on, and it ends', t => {
 	t.is(
 		openOrCreate(join(directory.file, 'below'), () => -ERRNO.ENOENT),
 		-ERRNO.ENOTDIR,
-		'a file in the place of the directory',
+		'a file instead of the directory',
 	);
 });

@@ -1,4 +1,4 @@
-/** What is looked at again and again is read again as soon as it may have changed. */
+/** The read cache must never return stale content. */
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {Remembered} from '../../../src/backing/read-cache.ts';
@@ -6,7 +6,7 @@ import {STATX, STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const LONG_AGO_S = 1_700_000_000;
 
-/** Attributes of a file that was last changed then. */
+/** Returns the attributes of a file with this ctime. */
 const changedAt = (seconds: number, over: {readonly size?: number; readonly ino?: number} = {}): Buffer => {
 	const attributes = Buffer.alloc(STATX_SIZE);
 	attributes.writeBigInt64LE(BigInt(seconds), STATX.ctimeSec);
@@ -15,7 +15,7 @@ const changedAt = (seconds: number, over: {readonly size?: number; readonly ino?
 	return attributes;
 };
 
-test('read once while nothing changes, again after each change, and for each path', async t => {
+test('caches per path until the attributes change', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
 	const read = async (attributes: Buffer | undefined, path = 'a'): Promise<number> =>
@@ -29,7 +29,7 @@ test('read once while nothing changes, again after each change, and for each pat
 	t.is(await read(changedAt(LONG_AGO_S + 1, {ino: 8})), 5);
 });
 
-test('what was changed a moment ago, or has no attributes, is read each time', async t => {
+test('does not cache a recently changed file or one without attributes', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
 	const now = Math.floor(Date.now() / 1000);
@@ -38,7 +38,7 @@ test('what was changed a moment ago, or has no attributes, is read each time', a
 	t.is(reads, 4);
 });
 
-test('what may change without its attributes is read again after a while', async t => {
+test('rereads after the maximum age even if the attributes are unchanged', async t => {
 	const remembered = new Remembered();
 	let reads = 0;
 	const read = async (keepMs: number): Promise<number> =>

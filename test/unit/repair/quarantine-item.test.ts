@@ -22,7 +22,7 @@ const item = (day: number, bytes = 100): QuarantineItem => {
 		kind: 'data',
 		lost: {uuid: 'u2', address: 'h2'},
 		kept: {uuid: 'u1', address: 'h1'},
-		why: 'its version contains the others',
+		why: 'it includes all changes of the others',
 		versions: {lost: null, kept: 'u1:7'},
 		type: 'file',
 		mode: 0o640,
@@ -34,7 +34,7 @@ const item = (day: number, bytes = 100): QuarantineItem => {
 	};
 };
 
-test('an item is read as it was written; what is no item is none', t => {
+test('round-trips an item and rejects malformed ones', t => {
 	t.deepEqual(parseItem(Buffer.from(JSON.stringify(item(0)))), item(0));
 	t.is(parseItem(Buffer.from('{}')), undefined);
 	t.is(parseItem(Buffer.from(JSON.stringify({...item(0), id: '../x'}))), undefined);
@@ -42,7 +42,7 @@ test('an item is read as it was written; what is no item is none', t => {
 	t.false(isItemId('../../etc/passwd'));
 });
 
-test('the old ones go, then the oldest until the rest fits; the newest stays', t => {
+test('expires old items, then the oldest until the rest fits, but not the newest', t => {
 	const items = [item(100), item(2, 600), item(1, 500), item(0, 400)];
 	const ids = (days: readonly number[]): readonly string[] => days.map(day => item(day).id);
 	t.deepEqual(outdatedItems(items, NOW, {maxAgeMs: 90 * DAY, maxBytes: 10_000}), ids([100]));
@@ -51,7 +51,7 @@ test('the old ones go, then the oldest until the rest fits; the newest stays', t
 	t.deepEqual(outdatedItems([], NOW, {maxAgeMs: 1, maxBytes: 1}), []);
 });
 
-test('people read path, servers, reason', t => {
+test('shows the path, the servers and the reason', t => {
 	t.regex(
 		quarantineText([item(0)]),
 		/^ID +PATH +TYPE +SIZE +LOST ON +KEPT FROM\n\d{8}T\d{6}Z-3f2a +tenants\/a.conf +file +12 +h2 +h1\n$/,
@@ -59,6 +59,6 @@ test('people read path, servers, reason', t => {
 	t.is(quarantineText([]), 'nothing is in the quarantine\n');
 	t.regex(
 		itemText(item(0), ['-rw-r----- a.conf']),
-		/because +its version contains the others\n[^]*\n\n-rw-r----- a.conf\n$/,
+		/because +it includes all changes of the others\n[^]*\n\n-rw-r----- a.conf\n$/,
 	);
 });

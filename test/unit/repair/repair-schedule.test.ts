@@ -10,12 +10,12 @@ import {setOf, uuidOf} from '../../support/sets.ts';
 
 const set = setOf(3, [1, 2]);
 
-/** A repair on server 1 while another server has the lock for the first `refusals` times. */
+/** Sets up a repair on server 1 whose first `refusals` attempts to take the lock fail. */
 const lockedFor = (refusals: number) => {
 	const clock = new FakeClock();
 	let asked = 0;
 	let looks = 0;
-	// The cast: all of the bricks that a look at a file without copies touches.
+	// The cast: only the methods needed to inspect a file without replicas.
 	const bricks = {
 		servers: [uuidOf(1), uuidOf(2)],
 		lock: async () => Promise.resolve(++asked > refusals),
@@ -25,10 +25,10 @@ const lockedFor = (refusals: number) => {
 		},
 		told: async () => Promise.resolve({versions: new Map(), formerName: () => undefined}),
 		[Symbol.asyncDispose]: async () => Promise.resolve(),
-	} as unknown as SingleBricks;
+	} satisfies Partial<SingleBricks> as unknown as SingleBricks;
 	const schedule = new RepairSchedule({
 		mountpoint: '/etc/hekafs',
-		// The cast: a whole node has forty parts, this reads six.
+		// The cast: the test provides only the parts of a node that a repair reads.
 		node: {
 			self: uuidOf(1),
 			current: {set},
@@ -37,7 +37,7 @@ const lockedFor = (refusals: number) => {
 			contradictory: new Set(),
 			ports: {now: clock.now, after: clock.after, log: () => undefined},
 		} as unknown as Node,
-		// The cast: a repair only asks for a new count.
+		// The cast: a repair only requests a new heal count.
 		loop: {countSoon: () => undefined} as unknown as Loop,
 		port: {
 			unhealed: async () => Promise.resolve(['a.conf']),
@@ -46,25 +46,25 @@ const lockedFor = (refusals: number) => {
 		},
 		brickLog: new BrickLog('/nonexistent'),
 		policy: 'ask',
-		// The cast: nothing is put into it.
+		// The cast: nothing is quarantined.
 		quarantine: {} as unknown as Quarantine,
 	});
 	return {clock, schedule, looks: () => looks};
 };
 
-test('a choice of the admin waits for a server that has the lock while it looks', async t => {
+test("retries the admin's choice while another server holds the lock", async t => {
 	const {clock, schedule, looks} = lockedFor(3);
 	t.deepEqual(await clock.settled(schedule.now(uuidOf(2)), 10_000), []);
 	t.true(looks() > 0);
 });
 
-test('a choice that can not be carried out is an error', async t => {
+test("fails if the admin's choice cannot be applied", async t => {
 	const {clock, schedule, looks} = lockedFor(Infinity);
 	await t.throwsAsync(clock.settled(schedule.now(uuidOf(2)), 60_000), {code: 'HEKAFS_BUSY'});
 	t.is(looks(), 0);
 });
 
-test('without a choice the other server does what there is to do', async t => {
+test('leaves the repair to the lock holder if there is no choice to apply', async t => {
 	const {clock, schedule} = lockedFor(Infinity);
 	const startMs = clock.now();
 	t.deepEqual(await clock.settled(schedule.now(undefined), 10_000), []);

@@ -1,4 +1,4 @@
-/** Names that GlusterFS has brought back are removed; what users have done with them since stays, whichever journal is read first. */
+/** Resurrected names are removed, but later user changes survive in whichever order the journals are read. */
 import test from 'ava';
 import {type Node} from '../../../src/heal/controller-state.ts';
 import {encodeFrames, encodeRecord, journalOf, type JournalRecord} from '../../../src/journal/format.ts';
@@ -12,10 +12,10 @@ const named = (operation: 'rename' | 'link', path: string, to: string) =>
 	({operation, path: Buffer.from(path), to: Buffer.from(to)}) as const;
 
 /**
- * @param names all lead to one file
- * @param journals of two nodes; the first is read first
- * @param meanwhile what a node does while the journals are read
- * @returns the names that are left when all heals are done
+ * Runs the cleaner and returns the names that remain.
+ * @param names Hard links to one file.
+ * @param journals The journals of two nodes, in reading order.
+ * @param meanwhile Records that arrive while the journals are being read.
  */
 const left = async (
 	names: readonly string[],
@@ -27,7 +27,7 @@ const left = async (
 	for (const name of names) files.states_.set(name, stateOf());
 	await files.mkdir('.hekafs/journal');
 	const returned: ReturnedFiles = new ReturnedFiles({
-		// The cast: of the node it needs the name and the log.
+		// The cast: the cleaner needs only the node's UUID and log.
 		node: {self: uuidOf(1), ports: {log: () => undefined}} as unknown as Node,
 		journal: {
 			files,
@@ -49,14 +49,14 @@ const left = async (
 	return count === names.length - rest.length ? rest : ['a wrong count'];
 };
 
-test('a former name is removed, unless a user has given it to the file again', async t => {
+test('removes a former name unless a user has linked it again', async t => {
 	const renamed = [at(2, named('rename', 'a', 'b'))];
 	t.deepEqual(await left(['a', 'b'], [[at(1, named('link', 'x', 'a'))], renamed]), ['b']);
 	t.deepEqual(await left(['a', 'b'], [[at(7, named('link', 'b', 'a'))], renamed]), ['a', 'b']);
 	t.deepEqual(await left(['a', 'b'], [renamed, [at(7, named('link', 'b', 'a'))]]), ['a', 'b']);
 });
 
-test('a name that a file has again with its directory stays: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {
+test('retains a name reused through a directory rename: mv site/a site.new/, mv site.new site, cp -al site backup', async t => {
 	const journal = [
 		at(2, named('rename', 'site/a', 'site.new/a')),
 		at(3, {...named('rename', 'site.new', 'site'), after: stateOf({mode: 0o40755, ino: '00000000000000dd'})}),
@@ -65,7 +65,7 @@ test('a name that a file has again with its directory stays: mv site/a site.new/
 	t.deepEqual(await left(['site/a', 'site.new/a'], [journal, []]), ['site/a', 'site.new/a']);
 });
 
-test('a removed file is removed again, unless a user has changed it since', async t => {
+test('removes a resurrected file unless a user has changed it since', async t => {
 	const path = Buffer.from('a');
 	const removed = [at(2, {operation: 'unlink', path})];
 	t.deepEqual(await left(['a'], [[at(1, {path})], removed]), []);

@@ -26,7 +26,7 @@ const copy = (n: number, over: Partial<ServerCopy> = {}, part: 'data' | 'entries
 
 type Files = Readonly<Record<string, readonly ServerCopy[]>>;
 
-/** Bricks that hold these copies; tells what was done in its order. */
+/** Creates fake bricks that hold these replicas and record the operations in order. */
 const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: readonly string[] = []) => {
 	const done: string[] = [];
 	const bricks: SingleBricks = {
@@ -70,24 +70,24 @@ const bricksWith = (files: Files, over: Partial<SingleBricks> = {}, unreadable: 
 		current: {set},
 		look: {kind: 'seen', view: {up}},
 		ports: {log: (text: string) => log.push(text)},
-		// The cast: a whole node has two dozen parts, and a repair touches only these.
+		// The cast: the test provides only the parts of a node that a repair reads.
 	} as unknown as Node;
 	const repair = new SplitBrainRepair({node, port, policy: 'most', shown: path => `/${path}`});
 	return {repair, done, problems, log, contradictory, up};
 };
 
-test('P7: the loser is kept before anything happens to it', async t => {
+test('P7: quarantines the loser before changing it', async t => {
 	const {repair, done, problems, log} = bricksWith({'a.conf': [copy(1), copy(2)]});
 	t.is((await repair.run(set))?.findings.length, 1);
 	t.deepEqual(done, ['keep a.conf of 2', 'prefer a.conf']);
-	t.is(
-		problems.get('split-brain')?.text,
-		'servers have versions of files that contradict each other (split brain): 1 of data',
+	t.is(problems.get('split-brain')?.text, reasonFor.splitBrainFound('1 data conflict', false).text);
+	t.regex(
+		log[0]!,
+		/\/a\.conf has conflicting contents; keeping the version on h1[^]*quarantining the version on h2/,
 	);
-	t.regex(log[0]!, /\/a\.conf has several contents; that of h1 stays[^]*that of h2 goes to the quarantine/);
 });
 
-test('P7: what can not be kept is not touched, and `reason` goes on telling of it', async t => {
+test('P7: changes nothing if the quarantine fails, and keeps reporting the split brain', async t => {
 	const keep = async (): Promise<void> => Promise.reject(new Error('no space'));
 	const {repair, done, problems} = bricksWith({'a.conf': [copy(1), copy(2)]}, {keep});
 	const error = await t.throwsAsync(repair.run(set));
@@ -96,7 +96,7 @@ test('P7: what can not be kept is not touched, and `reason` goes on telling of i
 	t.is(problems.get('split-brain')?.code, 'split-brain');
 });
 
-test('names in directories that can not be merged; what is in one that goes is left alone', async t => {
+test('resolves entries of unmergeable directories, and skips the contents of a losing directory', async t => {
 	const root = {mode: DIRECTORY, content: 'd'};
 	const {repair, done} = bricksWith({
 		'': [copy(1, root, 'entries'), copy(2, root, 'entries')],
@@ -108,7 +108,7 @@ test('names in directories that can not be merged; what is in one that goes is l
 	t.deepEqual(done, ['keep type of 2', 'remove type of 2']);
 });
 
-test('a rename that a server has missed is made there, too, and the old name goes from where it came back', async t => {
+test('completes a rename that a server missed, and removes the resurrected old name', async t => {
 	const [old, renamed] = ['0'.repeat(16), 'f'.repeat(16)];
 	const root = {mode: DIRECTORY, content: 'd'};
 	const files = {
@@ -121,7 +121,7 @@ test('a rename that a server has missed is made there, too, and the old name goe
 	const told = async () => Promise.resolve({versions: new Map(), formerName});
 	const {repair, done, log} = bricksWith(files, {told});
 	await repair.run(set);
-	t.is(log[1], 'heal: /a.new was renamed to /a.conf; its former name goes everywhere');
+	t.is(log[1], 'heal: /a.new was renamed to /a.conf; removing the old name from all servers');
 	t.deepEqual(done, [
 		'keep a.conf of 2',
 		'remove a.new of 1',
@@ -133,38 +133,38 @@ test('a rename that a server has missed is made there, too, and the old name goe
 	t.deepEqual(newer.done, ['keep a.conf of 2', 'remove a.conf of 2'], 'another file has the old name now');
 });
 
-test('a name for which nobody is blamed, since all lost their power at once, is one file again', async t => {
+test('resolves a gfid mismatch without blame, as after a power failure of all servers', async t => {
 	const files = {
 		'': [copy(1, {mode: DIRECTORY, blames: new Map()}), copy(2, {mode: DIRECTORY, blames: new Map()})],
 		'a.conf': [copy(1, {ino: '1', blames: new Map()}), copy(2, {ino: '2', blames: new Map()})],
 	};
 	const {repair, done, contradictory} = bricksWith(files);
 	await repair.run(set);
-	t.deepEqual(done, [], 'it may be just being changed, as long as nobody has found it unreadable');
+	t.deepEqual(done, [], 'a change may be in progress until a lookup has failed');
 	contradictory.add('a.conf');
 	await repair.run(set);
 	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
 	t.is(contradictory.size, 0);
 });
 
-test('a server that has not got the newer file yet is for GlusterFS to heal, whatever versions say', async t => {
+test('leaves an outdated replica for GlusterFS to heal, whatever the versions are', async t => {
 	const behind = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
 	const {repair, done} = bricksWith({'a.conf': [copy(1), behind]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 0});
 	t.deepEqual(done, []);
 });
 
-test('a pending file whose name AFR finds unreadable is in split brain, though no directory is blamed', async t => {
+test('treats a pending file whose lookup fails as split brain, even if no directory is blamed', async t => {
 	const other = copy(2, {ino: 'b'.repeat(16), blames: new Map()});
 	const {repair, done, up} = bricksWith({'a.conf': [copy(1), other]}, {}, ['a.conf']);
 	up.delete(uuidOf(2));
-	t.is((await repair.run(set))?.findings.length, 0, 'the mount misses a server');
+	t.is((await repair.run(set))?.findings.length, 0, 'the mount lacks a server');
 	up.add(uuidOf(2));
 	t.is((await repair.run(set))?.findings.length, 1);
 	t.deepEqual(done, ['keep a.conf of 2', 'remove a.conf of 2']);
 });
 
-test('the log says once what the servers have of a file that stays pending for no known cause', async t => {
+test('logs the replicas of a stalled file once', async t => {
 	const {repair, log} = bricksWith({'a.conf': [copy(1)]});
 	await repair.run(set);
 	await repair.run(set);
@@ -173,10 +173,10 @@ test('the log says once what the servers have of a file that stays pending for n
 	]);
 });
 
-test('nothing is done while another node is at it, nor when it is only asked what would be done', async t => {
+test('changes nothing while another node holds the lock, or when only planning', async t => {
 	const files = {'a.conf': [copy(1), copy(2)]};
 	const locked = bricksWith(files, {lock: async () => Promise.resolve(false)});
-	t.is(await locked.repair.run(set), undefined, 'which is not the same as finding nothing');
+	t.is(await locked.repair.run(set), undefined, 'distinct from finding nothing');
 	const {repair, done} = bricksWith(files);
 	t.is((await repair.findings(set))[0]?.resolution?.winner.server, uuidOf(1));
 	t.deepEqual([...locked.done, ...done], []);
@@ -187,12 +187,16 @@ test('nothing is done while another node is at it, nor when it is only asked wha
 	t.is(healed.problems.size, 0);
 });
 
-test('a symbolic link that one server lacks, and whose attributes others note as lacking there, can be made', async t => {
+test('unblocks a missing symbolic link whose metadata is blamed', async t => {
 	const link = {mode: 0o120777, blames: new Map([[uuidOf(2), {data: 0, metadata: 1, entries: 0}]])};
 	const {repair, done, log} = bricksWith({link: [copy(1, link)]});
 	t.deepEqual(await repair.run(set), {findings: [], links: 1});
 	t.deepEqual(done, ['prefer link']);
-	t.is(log[0], 'heal: /link, a symbolic link, can be made on all servers now');
+	t.is(log[0], 'heal: unblocked the creation of symbolic link /link on all servers');
 	t.is((await bricksWith({link: [copy(1, link), copy(2, link)]}).repair.run(set))?.links, 0, 'all have it');
-	t.is((await bricksWith({file: [copy(1)]}).repair.run(set))?.links, 0, 'files are made again');
+	t.is(
+		(await bricksWith({file: [copy(1)]}).repair.run(set))?.links,
+		0,
+		'GlusterFS recreates regular files by itself',
+	);
 });

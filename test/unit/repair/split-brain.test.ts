@@ -22,7 +22,7 @@ const DIRECTORY = 0o040755;
 const NOW = Date.parse('2026-03-01T12:00:00Z');
 const set = setOf(3, [1, 2, 3]);
 
-/** The copy of server `n`, which blames others in these parts. */
+/** Creates the replica of server `n`, which blames the given servers with these counters. */
 const copy = (
 	n: number,
 	blamed: readonly number[],
@@ -51,19 +51,19 @@ const known =
 		return found === undefined ? undefined : new Map(found.map(([n, counter]) => [uuidOf(n), counter]));
 	};
 
-test('changelogs: three numbers; what is none blames nobody', t => {
+test('parses three counters from a changelog, and zeros from anything else', t => {
 	t.deepEqual(parseBlame('00000002000000010000000a'), {data: 2, metadata: 1, entries: 10});
 	for (const text of [null, '', '00']) t.deepEqual(parseBlame(text), {data: 0, metadata: 0, entries: 0});
 });
 
-test('one that is blamed by others and blames nobody is healed by GlusterFS', t => {
+test('leaves a replica that is only blamed for GlusterFS to heal', t => {
 	const copies = [copy(1, [3], {data: 2}), copy(2, [3], {data: 2}), copy(3, [], {})];
 	t.false(blameEachOther(copies, 'data'));
 	t.deepEqual(conflictsAmong(copies), []);
 	t.false(blameEachOther([], 'data'));
 });
 
-test('two that blame each other are in split brain; one that is merely behind is not asked', t => {
+test('finds split brain between replicas that blame each other, excluding an outdated one', t => {
 	const copies = [copy(1, [2, 3], {data: 2}), copy(2, [1, 3], {data: 2}), copy(3, [], {})];
 	const [conflict, ...more] = conflictsAmong(copies);
 	t.deepEqual(more, []);
@@ -74,13 +74,13 @@ test('two that blame each other are in split brain; one that is merely behind is
 	);
 });
 
-test('content and attributes contradict each other apart', t => {
+test('reports data and metadata conflicts separately', t => {
 	const parts = {data: 1, metadata: 1};
 	const kinds = conflictsAmong([copy(1, [2], parts), copy(2, [1], parts)]).map(({kind}) => kind);
 	t.deepEqual(kinds, ['data', 'metadata']);
 });
 
-test('names: other files, other types', t => {
+test('detects gfid and type conflicts', t => {
 	const other = {ino: 'b'.repeat(16)};
 	t.is(conflictsAmong([copy(1, [], {}), copy(2, [], {}, other)])[0]?.kind, 'gfid');
 	t.is(conflictsAmong([copy(1, [], {}), copy(2, [], {}, {...other, mode: DIRECTORY})])[0]?.kind, 'type');
@@ -88,7 +88,7 @@ test('names: other files, other types', t => {
 
 const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: Choice]> = [
 	[
-		'the version that contains the others stays, although it is older by the clock and fewer have it',
+		'the dominant version wins, although its mtime is older and fewer servers have it',
 		{
 			kind: 'data',
 			copies: [
@@ -110,7 +110,7 @@ const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: 
 		}),
 	],
 	[
-		'concurrent versions: what most servers have',
+		'concurrent versions: the majority wins',
 		{
 			kind: 'gfid',
 			copies: [copy(1, [], {}, {ino: '1'}), copy(2, [], {}, {ino: '2'}), copy(3, [], {}, {ino: '2'})],
@@ -118,17 +118,17 @@ const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: 
 		choice({versionOf: known({1: [[1, 5]], 2: [[2, 9]]})}),
 	],
 	[
-		'one version is not known: as many have each, the first server in the set',
+		'one version is unknown and there is no majority: the first server in the set wins',
 		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {})]},
 		choice({versionOf: known({2: [[2, 9]]})}),
 	],
 	[
-		'newest: by more than clocks may differ',
+		'newest: wins by more than the clock tolerance',
 		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {}, {mtimeMs: NOW + 11_000})]},
 		choice({policy: 'newest'}),
 	],
 	[
-		'newest: clocks that differ by less decide nothing',
+		'newest: a difference within the clock tolerance is ignored',
 		{kind: 'metadata', copies: [copy(1, [], {}), copy(2, [], {}, {mtimeMs: NOW + 9000})]},
 		choice({policy: 'newest'}),
 	],
@@ -143,18 +143,18 @@ const CASES: ReadonlyArray<readonly [title: string, conflict: Conflict, choice: 
 		choice({policy: 'ask', wanted: uuidOf(2)}),
 	],
 	[
-		'ask: versions decide all the same',
+		"ask: a dominant version overrides the admin's choice",
 		{kind: 'data', copies: [copy(1, [], {}), copy(2, [], {})]},
 		choice({policy: 'ask', wanted: uuidOf(2), versionOf: known({1: [[1, 7]], 2: [[1, 6]]})}),
 	],
 	[
-		'equal content: nobody loses',
+		'equal content: no replica loses',
 		{kind: 'data', copies: [copy(1, [], {}, {content: 'same'}), copy(2, [], {}, {content: 'same'})]},
 		choice({policy: 'ask'}),
 	],
 ];
 
-test('decisions are those of test/golden/heal/split-brain.txt', t => {
+test('resolves conflicts as listed in test/golden/heal/split-brain.txt', t => {
 	const text = CASES.map(([title, conflict, how]) => {
 		const resolution = resolve(conflict, how);
 		const said =
@@ -168,7 +168,7 @@ test('decisions are those of test/golden/heal/split-brain.txt', t => {
 	t.is(text, readFileSync(golden, 'utf8'));
 });
 
-test('the winner blames the others and is not blamed any more; the blame comes first', t => {
+test('blames the losers before clearing their blame for the winner', t => {
 	const copies = [
 		copy(1, [2, 3], {data: 2, metadata: 4}),
 		copy(2, [1], {data: 3, metadata: 5}),
@@ -180,12 +180,12 @@ test('the winner blames the others and is not blamed any more; the blame comes f
 	]);
 });
 
-test('a server that is not in the set any more is called by its UUID', t => {
+test('falls back to the UUID for a server that has left the set', t => {
 	t.is(namesIn(set)(uuidOf(1)), 'h1');
 	t.is(namesIn(set)(uuidOf(9)), uuidOf(9));
 });
 
-test('of a file that loses its name each copy that differs is kept: one of them may not be healed yet', t => {
+test('quarantines each distinct replica of a losing file, since one may not be healed yet', t => {
 	const loser = {ino: 'b'.repeat(16), attributes: 'same'};
 	const copies = [
 		copy(1, [], {}, {...loser, content: 'old'}),
@@ -200,6 +200,6 @@ test('of a file that loses its name each copy that differs is kept: one of them 
 	);
 });
 
-test('a server that could not be asked is not said to lack a file', t => {
+test('reports an unreachable server as down, not as lacking the file', t => {
 	t.regex(describeCopies([copy(1, [], {})], set, [uuidOf(1), uuidOf(2)]), /; h2 lacks it; h3 is down$/);
 });

@@ -1,7 +1,7 @@
 import test from 'ava';
 import {STALLED_AFTER_MS, StalledHeals} from '../../../src/repair/repair-schedule.ts';
 
-test('heals that become fewer are let alone; those that stay are looked at, ever more seldom', t => {
+test('ignores a falling heal count, and checks a stalled one with backoff', t => {
 	const heals = new StalledHeals();
 	t.false(heals.turn(9, 0));
 	t.false(heals.turn(3, 5000));
@@ -15,7 +15,7 @@ test('heals that become fewer are let alone; those that stay are looked at, ever
 	heals.looked(true);
 	t.false(heals.turn(3, 50_000));
 	t.true(heals.turn(3, 50_000 + STALLED_AFTER_MS));
-	t.false(heals.turn(undefined, 70_000), 'a server is away');
+	t.false(heals.turn(undefined, 70_000), 'a server is down');
 	t.false(heals.turn(3, 70_000));
 	t.false(heals.turn(0, 100_000));
 	t.false(heals.turn(3, 100_000));

@@ -1,4 +1,4 @@
-/** Whether a file is gone by the journals of all nodes, whichever is read first. */
+/** Decides from the journals whether a file is gone, regardless of reading order. */
 import test from 'ava';
 import {type SegmentItem, type JournalRecord, SEGMENTS_MAX} from '../../../src/journal/format.ts';
 import {askedName, LastWords} from '../../../src/repair/tombstones.ts';
@@ -23,7 +23,7 @@ const knew = (node: NodeUuid, counter: number): SegmentItem => ({
 	seen: new Map([[node, counter]]),
 });
 
-/** By both orders of reading, which must agree. */
+/** Evaluates both reading orders, which must agree. */
 const isGone = (
 	asked: string,
 	journals: ReadonlyArray<readonly [NodeUuid, readonly SegmentItem[]]>,
@@ -37,7 +37,7 @@ const isGone = (
 	return one === other ? one! : 'differs';
 };
 
-test('a name that a file has left is gone until it is given again, on whatever node', t => {
+test('treats a former name as gone until any node reuses it', t => {
 	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]]]));
 	t.false(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [linked(7)]]])); // prettier-ignore
 	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [linked(1)]]])); // prettier-ignore
@@ -47,7 +47,7 @@ test('a name that a file has left is gone until it is given again, on whatever n
 	t.true(isGone(NAME, [[A, [moved(2, 'a', 'b')]], [B, [failed]]])); // prettier-ignore
 });
 
-test('a name is given again with the directory that it is in', t => {
+test('treats a name as reused when a directory is moved to its parent', t => {
 	const name = askedName(Buffer.from('site/a'));
 	const left = moved(2, 'site/a', 'site.new/a');
 	const directory = {after: stateOf({mode: 0o40755})};
@@ -55,26 +55,26 @@ test('a name is given again with the directory that it is in', t => {
 		entryOf(timeMs, {operation: 'rename', path: Buffer.from('site.new'), to: Buffer.from('site'), ...over});
 	t.true(isGone(name, [[A, [left]]]));
 	t.false(isGone(name, [[A, [left]], [B, [swapped(7)]]])); // prettier-ignore
-	t.false(isGone(name, [[A, [left]], [B, [swapped(7, {after: null})]]]), 'nobody knows what it was'); // prettier-ignore
+	t.false(isGone(name, [[A, [left]], [B, [swapped(7, {after: null})]]]), 'the file type is unknown'); // prettier-ignore
 	t.false(isGone(name, [[A, [left]], [B, [swapped(7, {operation: 'exchange'})]]])); // prettier-ignore
 	t.true(isGone(name, [[A, [left]], [B, [swapped(1)]]])); // prettier-ignore
 	t.true(isGone(name, [[A, [left]], [B, [swapped(7, {to: Buffer.from('sit')})]]])); // prettier-ignore
 });
 
-test('a removed file is gone unless it was changed since', t => {
+test('treats a removed file as gone unless it was changed since', t => {
 	const removed = entryOf(2, {operation: 'unlink', after: stateOf()});
 	const written = (timeMs: number) => entryOf(timeMs, {after: stateOf()});
 	t.true(isGone(ino, [[A, [removed]], [B, [written(1)]]])); // prettier-ignore
 	t.false(isGone(ino, [[A, [removed]], [B, [written(7)]]])); // prettier-ignore
 });
 
-test('clocks that differ: what a node knew when it made its change came before', t => {
+test('orders events causally despite clock skew', t => {
 	t.false(isGone(NAME, [[A, [moved(9, 'a', 'b')]], [B, [knew(A, 9), linked(7)]]])); // prettier-ignore
 	t.true(isGone(NAME, [[A, [knew(B, 7), moved(2, 'a', 'b')]], [B, [linked(7)]]])); // prettier-ignore
 	t.false(isGone(NAME, [[A, [knew(B, 7), moved(2, 'a', 'b')]], [B, [linked(7), linked(8)]]])); // prettier-ignore
 });
 
-test('records that are no more: a removal that the caller has heard of counts, an older one is in doubt', t => {
+test('with pruned records, trusts a removal seen while following but not an older one', t => {
 	t.true(isGone(NAME, [[A, []], [B, [linked(1)]]])); // prettier-ignore
 	t.false(isGone(NAME, [[A, []], [B, [linked(7)]]])); // prettier-ignore
 	const header: SegmentItem = {kind: 'header', header: {node: B, run: 1, first: 1, cleanly: true}};
