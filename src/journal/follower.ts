@@ -1,4 +1,4 @@
-/** Reads the journals of all nodes as they grow, each entry once. */
+/** Tails the journals of all nodes and delivers each entry once. */
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 import {
 	decodeEntry,
@@ -13,15 +13,21 @@ import {type JournalFiles} from './ports.ts';
 
 /** Larger than any frame, so that each read makes progress. */
 const CHUNK_BYTES = 4 * FRAME_MAX_BYTES;
-/** New segments and new nodes are looked for once in so many turns; appended entries are read in each. */
+/** New segments and nodes are listed every this many ticks; appended entries are read on every tick. */
 const LIST_EVERY_TURNS = 2;
-/** While no node seems to write, all journals are read once in so many turns anyway: a node may have died before it told the others. */
+/**
+ * While the cluster seems idle, all journals are still read every this many ticks: a node may have died before
+ * signalling a write.
+ */
 const REST_TURNS = 10;
-/** With many journals it is this many turns for each, so that the cost of a node at rest does not grow with the cluster. */
+/**
+ * With many journals the interval is this many ticks per journal, so that an idle node's load does not grow with the
+ * cluster.
+ */
 const REST_TURNS_EACH = 3;
 
 interface Position {
-	/** Segments that are not read to their end, oldest first. */
+	/** Segments not yet read to their end, oldest first. */
 	names: readonly string[];
 	offset: number;
 	/** The newest segment found so far. */
@@ -29,16 +35,16 @@ interface Position {
 }
 
 interface FollowerOptions {
-	/** @returns undefined while nothing can be read */
+	/** Returns undefined while the filesystem cannot be read. */
 	readonly files: () => JournalFiles | undefined;
-	/** Whether a node's journal is read to its end only once: this node's own. */
+	/** Whether a node's journal is read only once instead of being tailed. True for this node's own journal. */
 	readonly onlyOnce: (node: NodeUuid) => boolean;
 	readonly onEntries: (node: NodeUuid, entries: readonly SegmentItem[]) => void;
 }
 
 /**
- * Passes the entries of a segment, from an offset on, to `give`.
- * @returns the offset from which to go on
+ * Passes the entries of a segment, starting at byte offset `from`, to `deliver`.
+ * @returns The offset at which to resume.
  */
 const readSegment = async (
 	files: JournalFiles,
@@ -56,14 +62,15 @@ const readSegment = async (
 	}
 };
 
+/** Tracks a read position in each node's journal and polls for new entries. */
 export class JournalFollower {
 	readonly #o: FollowerOptions;
 	readonly #positions = new Map<NodeUuid, Position>();
 	readonly #done = new Set<NodeUuid>();
 	#turns = 0;
-	/** The mtime of the directory of all journals, which each node touches after it has written. */
+	/** The mtime of the journal directory, which every node touches after an append. */
 	#written: string | undefined;
-	/** Turns since `#written` has changed. */
+	/** Ticks since `#lastMtime` changed. */
 	#quiet = 0;
 	#isCaughtUp = false;
 
@@ -71,14 +78,14 @@ export class JournalFollower {
 		this.#o = options;
 	}
 
-	/** Whether one turn has read all journals to their end: later entries are new. */
+	/** Whether all journals have been read to their end once, so that further entries are new. */
 	get isCaughtUp(): boolean {
 		return this.#isCaughtUp;
 	}
 
 	/**
-	 * Reads new entries. Rejects when the filesystem can't be read; the next turn goes on from there.
-	 * @param isHurried for turns between the others: reads nothing unless a node has touched the directory of journals
+	 * Reads new entries. Rejects if the filesystem cannot be read; the next tick resumes from the same position.
+	 * @param isFastPoll For extra polls between regular ticks: reads nothing unless the journal directory was touched.
 	 */
 	async turn(isHurried = false): Promise<void> {
 		const files = this.#o.files();
@@ -88,7 +95,7 @@ export class JournalFollower {
 		if (isHurried && written === this.#written) return;
 		this.#quiet = this.#isCaughtUp && written === this.#written ? this.#quiet + 1 : 0;
 		const restTurns = Math.max(REST_TURNS, REST_TURNS_EACH * this.#positions.size);
-		// Read once more after the last change: a record written during the previous read may have left the same mtime.
+		// Read once more after the last change: a record appended during the previous read may have left the same mtime.
 		if (this.#quiet > 1 && this.#quiet % restTurns !== 0) return;
 		await this.#look(files, isHurried);
 		this.#written = written;
@@ -99,13 +106,13 @@ export class JournalFollower {
 		const isToList = this.#quiet > 0 || this.#turns++ % LIST_EVERY_TURNS === 0;
 		if (isToList) await this.#list(files);
 		const isFound = await this.#readAll(files);
-		// Somebody has written: if it is not where it was looked, it is in a new segment, and who is in a hurry can't wait for the next turn.
+		// A node has written, but not to a known segment. A fast poll lists again instead of waiting for the next tick.
 		if (isFound || isToList || !isHurried) return;
 		await this.#list(files);
 		await this.#readAll(files);
 	}
 
-	/** @returns whether there was something new */
+	/** Returns whether any journal has advanced. */
 	async #readAll(files: JournalFiles): Promise<boolean> {
 		let isFound = false;
 		for (const [node, position] of this.#positions) {
@@ -137,7 +144,7 @@ export class JournalFollower {
 			position.offset = await readSegment(files, `${journalOf(node)}/${name}`, position.offset, entries =>
 				this.#o.onEntries(node, entries),
 			);
-			// Only the last segment grows. Bytes that are no frame at the end of an earlier one are its torn tail.
+			// Only the last segment grows. Trailing bytes in an earlier segment are a torn write.
 			if (next === undefined) return;
 			position.names = position.names.slice(1);
 			position.offset = 0;
@@ -145,7 +152,7 @@ export class JournalFollower {
 	}
 }
 
-/** Reads all journals from their beginning to their present end. Rejects when one can't be read. */
+/** Reads all journals from start to end. Rejects if one cannot be read. */
 export const readJournals = async (
 	files: JournalFiles,
 	onEntries: FollowerOptions['onEntries'],

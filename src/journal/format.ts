@@ -1,4 +1,4 @@
-/** The format of the journals (docs/FORMATS.md, "Journal"): a node's segments, the frames in a segment, the records in the frames. Pure. */
+/** The journal format: segments, frames and records (docs/FORMATS.md, "Journal"). Pure. */
 import {crc32} from 'node:zlib';
 import {Packr} from 'msgpackr';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
@@ -6,11 +6,13 @@ import {type VersionVector} from './vector.ts';
 
 /** The directory of all journals in the backing filesystem. */
 export const JOURNAL_DIRECTORY = '.hekafs/journal';
+
+/** Returns the directory that holds a node's segments. */
 export const journalOf = (node: NodeUuid): string => `${JOURNAL_DIRECTORY}/${node}`;
 
-/** A segment ends when it is larger than this. */
+/** A new segment is started once the current one exceeds this size. */
 export const SEGMENT_MAX_BYTES = 256 * 1024;
-/** A node keeps this many segments; each start of hekafsd begins a new one. */
+/** Number of segments retained per node. Every start of hekafsd begins a new one. */
 export const SEGMENTS_MAX = 64;
 
 const SEGMENT_NAME = /^\d{16}-\d{4}\.journal$/;
@@ -18,10 +20,10 @@ const SEGMENT_NAME = /^\d{16}-\d{4}\.journal$/;
 const digits = (value: number, count: number): string => String(value).padStart(count, '0');
 
 /**
- * Named after the counter of the first record, so that names sort as records do. It never sorts before another segment, since readers go
- * on behind the last one that they know.
- * @param names names in the directory. Records that are written again, after a failed append or a kill, go to a new segment, which gets the
- * next suffix
+ * Names a new segment after the counter of its first record, so that names sort like records. The name never sorts
+ * before an existing segment, because readers only continue after the last one they know.
+ * @param names Existing names in the directory. Records rewritten after a failed append or a crash go to a new segment
+ *   with the next suffix.
  */
 export const segmentName = (first: number, names: readonly string[]): string => {
 	const newest = Number(segmentsAmong(names).at(-1)?.slice(0, 16) ?? 0);
@@ -29,32 +31,32 @@ export const segmentName = (first: number, names: readonly string[]): string => 
 	return `${begin}${digits(names.filter(name => name.startsWith(begin)).length, 4)}.journal`;
 };
 
-/** The names of segments, oldest first. */
+/** Filters a directory listing down to segment names, oldest first. */
 export const segmentsAmong = (names: readonly string[]): readonly string[] =>
 	names.filter(name => SEGMENT_NAME.test(name)).toSorted();
 
 /**
- * The segments to remove before a new one begins.
- * @param names names in the directory
+ * Returns the segments to remove before a new one is started.
+ * @param names Existing names in the directory.
  */
 export const outdatedSegments = (names: readonly string[]): readonly string[] =>
 	segmentsAmong(names).slice(0, -(SEGMENTS_MAX - 1));
 
 /** Length and CRC-32 of the payload, each 32 bits, little endian. */
 const HEADER_BYTES = 8;
-/** No frame of ours is longer: two paths of PATH_MAX and a command fit many times. */
+/** Upper bound for a payload; two paths of PATH_MAX and a command name fit many times over. */
 export const FRAME_MAX_BYTES = 64 * 1024;
 
 /**
- * @returns the payloads as frames, one after the other
- * @throws RangeError when a payload is empty or longer than FRAME_MAX_BYTES
+ * Encodes payloads as consecutive frames.
+ * @throws RangeError if a payload is empty or longer than FRAME_MAX_BYTES.
  */
 export const encodeFrames = (payloads: readonly Uint8Array[]): Buffer => {
 	const frames = Buffer.allocUnsafe(payloads.reduce((sum, {length}) => sum + HEADER_BYTES + length, 0));
 	let at = 0;
 	for (const payload of payloads) {
 		if (payload.length === 0 || payload.length > FRAME_MAX_BYTES)
-			throw new RangeError(`a frame of ${payload.length} bytes`);
+			throw new RangeError(`invalid frame length: ${payload.length} bytes`);
 		frames.writeUInt32LE(payload.length, at);
 		frames.writeUInt32LE(crc32(payload), at + 4);
 		frames.set(payload, at + HEADER_BYTES);
@@ -63,20 +65,21 @@ export const encodeFrames = (payloads: readonly Uint8Array[]): Buffer => {
 	return frames;
 };
 
+/** Encodes one payload; see `encodeFrames`. */
 export const encodeFrame = (payload: Uint8Array): Buffer => encodeFrames([payload]);
 
 interface Frames {
 	readonly payloads: readonly Buffer[];
-	/** Bytes up to the end of the last whole frame. */
+	/** Bytes up to the end of the last complete frame. */
 	readonly used: number;
 	/**
-	 * The bytes after the last frame. `end`: none. `short`: perhaps the beginning of a frame that is still being written. `broken`: bytes
-	 * that can't become a frame.
+	 * What follows the last frame. `end`: nothing. `short`: possibly a frame that is still being written. `broken`:
+	 * bytes that cannot become a frame.
 	 */
 	readonly rest: 'end' | 'short' | 'broken';
 }
 
-/** Reads the whole frames at the beginning of `bytes`. The payloads are views. Never throws, whatever the bytes are. */
+/** Parses the complete frames at the start of `bytes`. The payloads are views into it. Never throws. */
 export const readFrames = (bytes: Buffer): Frames => {
 	const payloads: Buffer[] = [];
 	let used = 0;
@@ -114,10 +117,10 @@ export const OPERATIONS = [
 	'removexattr',
 ] as const;
 export type Operation = (typeof OPERATIONS)[number];
-/** After these operations the path does not lead to the file any more. */
+/** Operations that remove the path. */
 export const REMOVING: ReadonlySet<Operation> = new Set(['unlink', 'rmdir']);
 
-/** Attributes of a file soon after a change. They show which record a server's copy of the file results from. */
+/** A file's attributes shortly after a change. They are used to match a replica to the record that produced it. */
 export interface FileState {
 	/** 16 hexadecimal digits; GlusterFS derives it from the gfid. */
 	readonly ino: string;
@@ -130,28 +133,29 @@ export interface FileState {
 	readonly gid: number;
 }
 
-/** A user's request that changed something, or tried to. */
+/** A user request that changed the filesystem, or attempted to. */
 export interface JournalRecord {
 	readonly counter: number;
-	/** When the request ended, ms since 1970 by the node's clock. */
+	/** When the request finished, in ms since the epoch by the node's clock. */
 	readonly timeMs: number;
 	readonly operation: Operation;
-	/** From the root, without a leading slash; names are bytes. Null: the file had no name. */
+	/** Relative to the root, without a leading slash; null if the file had no name. */
 	readonly path: Uint8Array | null;
 	/** The new name of `rename`, `exchange` and `link`. */
 	readonly to: Uint8Array | null;
 	readonly uid: number;
-	/** 0 when the process was in another pid namespace. */
+	/** 0 if the process was in another pid namespace. */
 	readonly pid: number;
-	/** The process's name, at most 15 bytes; empty when the process had ended. */
+	/** The process name, at most 15 bytes; empty if the process had exited. */
 	readonly command: string;
-	/** 0, or the errno that the caller got, positive. */
+	/** 0, or the positive errno returned to the caller. */
 	readonly errno: number;
-	/** For `write`: how many requests this record stands for, and their bytes. */
+	/** For `write`: the number of requests coalesced into this record, and their total size. */
 	readonly writes: number;
 	readonly bytes: number;
 	/**
-	 * The file after the change; for a removal of its last name, before it. Null: not looked up, already gone, or the file has other names.
+	 * The file after the change, or before it if its last link was removed. Null if it was not looked up, was already
+	 * gone, or has other links.
 	 */
 	readonly after: FileState | null;
 }
@@ -159,17 +163,17 @@ export interface JournalRecord {
 /** The first frame of a segment. */
 interface SegmentHeader {
 	readonly node: NodeUuid;
-	/** When this run of hekafsd began, ms since 1970. */
+	/** When this run of hekafsd started, in ms since the epoch. */
 	readonly run: number;
 	/** The counter of the segment's first record. */
 	readonly first: number;
-	/** False in the first segment after a run that was cut off, whose last records may be missing. */
+	/** False in the first segment after an unclean shutdown, whose last records may be missing. */
 	readonly cleanly: boolean;
 }
 
 export type SegmentItem =
 	| {readonly kind: 'header'; readonly header: SegmentHeader}
-	/** The other nodes' changes that the node knew when it wrote the records that follow. */
+	/** The changes of other nodes that this node had seen when it wrote the following records. */
 	| {readonly kind: 'seen'; readonly seen: VersionVector}
 	| {readonly kind: 'record'; readonly record: JournalRecord}
 	/** Written by a newer version, or not by HekaFS. */
@@ -180,15 +184,18 @@ const HEADER = 1;
 const SEEN = 2;
 const RECORD = 3;
 
-// No structures shared between records: each can be read alone.
+// No shared msgpack structures, so that each record can be decoded on its own.
 const packr = new Packr({useRecords: false, moreTypes: false});
 
+/** Encodes the payload of a segment header. */
 export const encodeHeader = ({node, run, first, cleanly}: SegmentHeader): Buffer =>
 	packr.pack([HEADER, JOURNAL_FORMAT, node, run, first, cleanly]);
 
+/** Encodes the payload of a `seen` entry. */
 export const encodeSeen = (seen: VersionVector): Buffer =>
 	packr.pack([SEEN, Object.fromEntries([...seen].toSorted(([a], [b]) => (a < b ? -1 : 1)))]);
 
+/** Encodes the payload of a record. */
 export const encodeRecord = (r: JournalRecord): Buffer => {
 	const {after} = r;
 	return packr.pack([
@@ -248,12 +255,16 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 		return {kind: 'unknown'};
 	if (!isOperation(operation) || !isPath(path) || !isPath(to) || typeof command !== 'string')
 		return {kind: 'unknown'};
-	// No spread: it takes longer than the rest of this function, and busy nodes read thousands of records a second.
+	// Avoid object spread: it costs more than the rest of this function, and busy nodes decode thousands of records per
+	// second.
 	const record = {counter, timeMs, operation, path, to, uid, pid, command, errno, writes, bytes, after};
 	return {kind: 'record', record: record as JournalRecord};
 };
 
-/** Never throws: a payload in another form is `unknown`. Ignores elements at the end that newer versions may add. */
+/**
+ * Decodes a frame's payload. Never throws: malformed input is `unknown`, and trailing fields from newer versions are
+ * ignored.
+ */
 export const decodeEntry = (payload: Buffer): SegmentItem => {
 	let values: unknown;
 	try {

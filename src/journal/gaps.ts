@@ -1,25 +1,27 @@
-/** Detects missing records of a node: it was killed before it wrote them, or they were removed before this node read them. */
+/** Detects gaps in a node's journal: records lost in a crash, or pruned before this node read them. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
 
-/** Records of simultaneous changes may be written out of order. A real gap is larger, as counters are reserved ahead. */
+/** How far out of order concurrent records can be. A real gap is larger, because counters are reserved in blocks. */
 export const OUT_OF_ORDER = 64;
 
+/** Tracks the last counter read from each node. */
 export class Gaps {
 	readonly #last = new Map<NodeUuid, Pick<JournalRecord, 'counter' | 'timeMs'>>();
-	/** The run of hekafsd whose records come now, by node. */
+	/** The current run of hekafsd, by node. */
 	readonly #runs = new Map<NodeUuid, number>();
 
 	/**
-	 * @param entries the node's next ones
-	 * @returns the time of the last record before the gap, ms since 1970 by the node's clock; undefined when there is no gap
+	 * Checks a node's next entries for a gap.
+	 * @returns The time of the last record before the gap, in ms since the epoch by that node's clock; undefined if
+	 *   there is no gap.
 	 */
 	before(node: NodeUuid, entries: readonly SegmentItem[]): number | undefined {
 		let sinceMs: number | undefined;
 		for (const entry of entries) {
 			if (entry.kind === 'header') {
 				const {run, cleanly} = entry.header;
-				// The run before has written all, and this one begins with a number of its own.
+				// After a clean shutdown nothing is missing, although the new run starts at a higher counter.
 				if (cleanly && run !== this.#runs.get(node)) this.#last.delete(node);
 				this.#runs.set(node, run);
 			}

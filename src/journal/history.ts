@@ -1,6 +1,6 @@
 /**
- * Keeps old versions of files that users of this node have changed. Soon after a change the content is stored, equal content once, and an
- * index beside it notes which version the file had when. Readers search the indexes of all nodes.
+ * Archives old versions of the files changed on this node. Shortly after a change the content is stored, deduplicated
+ * by hash, and an index records when the file had it. Readers search the indexes of all nodes.
  */
 import {createHash} from 'node:crypto';
 import {Packr} from 'msgpackr';
@@ -11,22 +11,22 @@ import {requireMissing} from '../backing/backing.ts';
 import {type KeptFile} from '../backing/directory.ts';
 import {isNotNow, type JournalFiles} from './ports.ts';
 
-/** The versions of one file that each node keeps; sometimes there are some more. */
+/** Number of versions that each node retains per file, plus up to VERSIONS_SLACK. */
 export const VERSIONS_PER_FILE = 20;
-/** Size of all contents that a node keeps. */
+/** Total size of the contents that a node retains. */
 export const HISTORY_MAX_BYTES = 64 * 1024 * 1024;
-/** By how much both may be exceeded, so that not each further version rewrites the index. */
+/** How far both limits may be exceeded, so that not every new version rewrites the index. */
 export const VERSIONS_SLACK = 10;
 export const HISTORY_SLACK_BYTES = 4 * 1024 * 1024;
 /**
- * Size of a node's index: some 13,000 versions. The indexes of all nodes are read whenever somebody asks for a file's history. Version 0.2.0
- * reads none of more than 2 MiB.
+ * Size limit of a node's index, about 13,000 versions. Every history query reads the indexes of all nodes, and version
+ * 0.2.0 cannot read one larger than 2 MiB.
  */
 const INDEX_MAX_BYTES = 1.75 * 1024 * 1024;
-/** The most bytes that a version takes in the index, besides its path. */
+/** Maximum size of an index entry, excluding its path. */
 const VERSION_BYTES = 115;
 
-/** How many files are looked up in one call, which has a deadline. */
+/** Files per `states` call, so that each call meets its deadline. */
 const STATES_AT_ONCE = 500;
 
 /** A version of a file that can be restored. */
@@ -39,19 +39,19 @@ export interface KeptVersion {
 	readonly mode: number;
 	readonly uid: number;
 	readonly gid: number;
-	/** Counter of the change after which it was kept. */
+	/** Counter of the journal record that triggered the archiving. */
 	readonly counter: number;
-	/** When the file had this content, owner and mode, ms since 1970. */
+	/** When the file had this content, owner and mode, in ms since the epoch. */
 	readonly timeMs: number;
 }
 
 const keyOf = ({path}: Pick<KeptVersion, 'path'>): string => path.toString('latin1');
 
-/** Whether they differ in time alone. */
+/** Whether two versions differ only in time. */
 const isSame = (a: KeptVersion, b: KeptVersion): boolean =>
 	a.hash === b.hash && a.mode === b.mode && a.uid === b.uid && a.gid === b.gid;
 
-/** The versions that a node keeps, oldest first. Adding one takes constant time: busy nodes add some every second. */
+/** The versions that one node retains. Adding one takes constant time, since busy nodes add several per second. */
 export class KeptVersions {
 	readonly #all: KeptVersion[] = [];
 	readonly #files = new Map<string, {last: KeptVersion; count: number}>();
@@ -63,20 +63,22 @@ export class KeptVersions {
 		for (const version of versions) this.add(version);
 	}
 
+	/** All versions, oldest first. */
 	get all(): readonly KeptVersion[] {
 		return this.#all;
 	}
 
-	/** Whether there are too many: `keptOf` chooses those that stay. */
+	/** Whether a limit is exceeded, so that the index should be pruned with `selectRetained`. */
 	get isTooMuch(): boolean {
 		return this.#isTooMuch;
 	}
 
-	/** The newest version of a file. */
+	/** Returns the newest version of a file. */
 	lastOf(path: Buffer): KeptVersion | undefined {
 		return this.#files.get(keyOf({path}))?.last;
 	}
 
+	/** Appends a version, which must be the newest of its file. */
 	add(version: KeptVersion): void {
 		this.#all.push(version);
 		const key = keyOf(version);
@@ -92,8 +94,9 @@ export class KeptVersions {
 }
 
 /**
- * The versions that stay: the newest, as many as the limits for each file, for all contents and for the index allow. Of those that follow each
- * other and differ in time alone, the last.
+ * Selects the newest versions that fit the limits per file, for all contents and for the index. Of consecutive
+ * versions that differ only in time, the last is retained.
+ * @param versions Oldest first, as is the result.
  */
 export const keptOf = (versions: readonly KeptVersion[]): readonly KeptVersion[] => {
 	const perFile = new Map<string, {readonly next: KeptVersion; readonly count: number}>();
@@ -125,15 +128,15 @@ const indexOf = (node: NodeUuid): string => `${directoryOf(node)}/index`;
 
 /** Larger files have no history. */
 const HISTORY_FILE_MAX_BYTES = 512 * 1024;
-/** An index that is too long by this is rewritten with the versions that are still kept. Not at once: that writes all of it. */
+/** The index is rewritten only when it exceeds its limit by this much, since a rewrite is expensive. */
 const INDEX_SLACK_BYTES = 64 * 1024;
-/** Version 0.2.0 may have left an index that is far too long. */
+/** Version 0.2.0 may have left an index far above the limit. */
 const INDEX_READ_BYTES = 64 * 1024 * 1024;
-/** Most files that wait to be read. Of one that changes again meanwhile only the last content is kept. */
+/** Maximum number of files queued for archiving. If a queued file changes again, only its last content is archived. */
 const WAITING_MAX = 4096;
-/** Files that one call reads and keeps. */
+/** Files per `keep` call. */
 const FILES_AT_ONCE = 64;
-/** Longest time of one call, which has a deadline. */
+/** Time budget of one `keep` call, so that it meets its deadline. */
 const LONGEST_CALL_MS = 1000;
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
@@ -141,19 +144,22 @@ const S_IFMT = 0o170000;
 const S_IFREG = 0o100000;
 const S_IFDIR = 0o040000;
 
-/** A file is kept when it has not changed for so long: editors and scripts write a file in several steps. */
+/** A file is archived once it has been unchanged this long, because editors and scripts write in several steps. */
 export const REST_MS = 2000;
-/** A file that changes all the time is kept this often: each version costs several changes on all bricks, and one more file to heal. */
+/**
+ * A constantly changing file is archived this often. Each version costs several changes on all bricks and one more
+ * file to heal.
+ */
 export const LONGEST_WAIT_MS = 60_000;
 
-/** A file whose content is to be kept, or a renamed directory with all files in it. */
+/** A file queued for archiving, or a renamed directory whose files are all to be archived. */
 interface PendingVersion {
 	readonly isDirectory: boolean;
 	/** The record of its last change. */
 	readonly record: JournalRecord;
-	/** Time of the first change that is not kept yet. */
+	/** Time of the first change that is not archived yet. */
 	readonly sinceMs: number;
-	/** A directory that could not be listed rests until then: each try can take all the time of a turn. */
+	/** Backoff for a directory that could not be listed, since each attempt can use up a whole tick. */
 	readonly notBeforeMs?: number;
 }
 
@@ -169,7 +175,7 @@ const encodeVersion = (v: KeptVersion): Buffer =>
 const isCount = (value: unknown): value is number =>
 	typeof value === 'number' && Number.isSafeInteger(value) && value >= 0;
 
-/** @returns undefined when the payload is no version in this form; never throws */
+/** Returns undefined for a malformed payload. Never throws. */
 const decodeVersion = (payload: Buffer): KeptVersion | undefined => {
 	let values: unknown;
 	try {
@@ -185,27 +191,28 @@ const decodeVersion = (payload: Buffer): KeptVersion | undefined => {
 	return {counter, timeMs, path: Buffer.from(path), hash, size, mode, uid, gid} as KeptVersion;
 };
 
-/** The versions in an index, oldest first. */
+/** Decodes the versions in an index, oldest first. */
 const decodeIndex = (bytes: Buffer): KeptVersion[] =>
 	readFrames(bytes).payloads.flatMap(payload => decodeVersion(payload) ?? []);
 
 interface TurnLimits {
-	/** As Date.now(). Files that changed a moment before are left out. */
+	/** The current Date.now(). Files that changed just before it are skipped. */
 	readonly nowMs: number;
 	readonly limitMs: number;
 }
 
-/** The results of one turn. */
+/** The results of one flush. */
 interface Batch {
 	readonly added: KeptVersion[];
-	/** Files and directories that stop waiting once the index is written. */
+	/** Entries to dequeue once the index is written. */
 	readonly done: Array<readonly [string, PendingVersion]>;
 }
 
 /**
- * The file's present version; undefined when it is the last one that was kept. The same content is another version when the file was changed
- * since: another node may have kept a different one in between.
- * @param elsewhereMs when another node changed the file last, by its clock
+ * Builds the file's current version, or returns undefined if that is already the last one archived. Identical content
+ * counts as a new version if the file has changed since, because another node may have archived a different one in
+ * between.
+ * @param remoteChangeMs When another node last changed the file, by that node's clock.
  */
 const newVersion = (
 	versions: KeptVersions,
@@ -214,39 +221,40 @@ const newVersion = (
 	{counter, timeMs}: JournalRecord,
 	elsewhereMs: number,
 ): KeptVersion | undefined => {
-	// The content may be newer than the record, and be another node's change. And it is newer than all changes of others that are known, whose
-	// clocks may be ahead.
+	// The content may be newer than the record and stem from another node. It is also newer than every known remote
+	// change, even if that node's clock is ahead.
 	const atMs = Math.max(timeMs, changedMs, elsewhereMs + 1);
 	const version = {path, hash, size, mode: mode & 0o7777, uid, gid, counter, timeMs: atMs};
 	const last = versions.lastOf(path);
 	return last !== undefined && isSame(last, version) && atMs <= last.timeMs ? undefined : version;
 };
 
+/** Queues the files changed on this node and archives their contents. */
 export class HistoryKeeper {
 	readonly #node: NodeUuid;
 	readonly #files: () => JournalFiles | undefined;
 	readonly #waiting = new Map<string, PendingVersion>();
-	/** When other nodes changed each file last, by their clocks; the file that was changed last comes last. */
+	/** When other nodes last changed each file, by their clocks; least recently changed first. */
 	readonly #elsewhereMs = new Map<string, number>();
-	/** The versions in the index; undefined until it was read. */
+	/** The versions in the index; undefined until it is loaded. */
 	#versions: KeptVersions | undefined;
 	#indexBytes = 0;
 	#turning: Promise<void> = Promise.resolve();
 
-	/** @param files undefined while nothing may be written */
+	/** @param files Returns undefined while writes are not allowed. */
 	constructor(node: NodeUuid, files: () => JournalFiles | undefined) {
 		this.#node = node;
 		this.#files = files;
 	}
 
-	/** Notes the changed files whose content is to be kept. */
+	/** Queues the files that this node's records have changed. */
 	changed(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const path = record.to ?? record.path;
 			const {after} = record;
 			if (path === null || after === null || REMOVING.has(record.operation)) continue;
 			if (this.#waiting.size >= WAITING_MAX) continue;
-			// Files in a renamed directory have no records of their own under the new name.
+			// The files in a renamed directory have no records under their new paths.
 			const isDirectory = (after.mode & S_IFMT) === S_IFDIR;
 			if (isDirectory ? record.to === null : (after.mode & S_IFMT) !== S_IFREG) continue;
 			if (!isDirectory && after.size > HISTORY_FILE_MAX_BYTES) continue;
@@ -259,7 +267,7 @@ export class HistoryKeeper {
 		}
 	}
 
-	/** Notes when other nodes have changed files. */
+	/** Records when other nodes changed files, so that versions are ordered correctly despite clock skew. */
 	changedElsewhere(records: readonly JournalRecord[]): void {
 		for (const {path, to, timeMs} of records) {
 			const changed = to ?? path;
@@ -274,8 +282,8 @@ export class HistoryKeeper {
 	}
 
 	/**
-	 * Keeps the files that wait. Rejects when the filesystem can't be used; the next turn tries the rest again.
-	 * @param only keeps only files that have rested, and only until `limitMs` is over
+	 * Archives the queued files. Rejects if the filesystem is unavailable; the next flush retries the remainder.
+	 * @param limits If given, archives only files that are due, and stops after `limitMs`.
 	 */
 	async turn(only?: TurnLimits): Promise<void> {
 		const turn = this.#turning.then(async () => this.#turn(only));
@@ -310,7 +318,7 @@ export class HistoryKeeper {
 				queue.push(...(await this.#unfold(files, Buffer.from(key, 'latin1'), waiting)));
 			} catch (error) {
 				if (isNotNow(error)) throw error;
-				// It has a file in split brain, and waits until that is repaired. The others don't.
+				// The directory contains a file in split brain. Retry it later without blocking the other entries.
 				if (this.#waiting.get(key) === waiting)
 					this.#waiting.set(key, {...waiting, notBeforeMs: (only?.nowMs ?? Date.now()) + LONGEST_WAIT_MS});
 				continue;
@@ -325,7 +333,7 @@ export class HistoryKeeper {
 		}
 	}
 
-	/** Keeps the first files of `rest`, and removes them from it. */
+	/** Archives one batch from the front of `remaining` and removes it from that array. */
 	async #keepSome(
 		files: JournalFiles,
 		{added, done}: Batch,
@@ -334,7 +342,7 @@ export class HistoryKeeper {
 	): Promise<void> {
 		const versions = await this.#open(files);
 		const paths = rest.slice(0, FILES_AT_ONCE).map(([key]) => Buffer.from(key, 'latin1'));
-		// From before the content is read: a change that is heard of meanwhile may be newer than it.
+		// Sample these before reading the content: a change learned of during the read may be newer than the content.
 		const elsewhereMs = rest.slice(0, FILES_AT_ONCE).map(([key]) => this.#elsewhereMs.get(key) ?? -1);
 		const states = await files.keep(paths, objectsOf(this.#node), HISTORY_FILE_MAX_BYTES, limitMs);
 		const kept = rest.splice(0, states.length);
@@ -349,12 +357,15 @@ export class HistoryKeeper {
 		}
 	}
 
-	/** Adds all new versions to the index at once: each append costs as much as a file. If it fails, all of them go on waiting. */
+	/**
+	 * Adds the whole batch to the index with one append, which costs as much as a file. On failure, all entries stay
+	 * queued.
+	 */
 	async #write({added, done}: Batch): Promise<void> {
 		const versions = this.#versions;
 		if (versions !== undefined && added.length > 0) {
 			const files = this.#files();
-			// If this fails, the index is read again.
+			// If the write fails, the index is loaded again.
 			this.#versions = undefined;
 			if (files === undefined) return;
 			if (versions.isTooMuch || this.#indexBytes > INDEX_MAX_BYTES + INDEX_SLACK_BYTES)
@@ -365,14 +376,11 @@ export class HistoryKeeper {
 				this.#versions = versions;
 			}
 		}
-		// A file that has changed meanwhile waits with another record.
+		// A file that has changed again stays queued with its newer record.
 		for (const [key, waiting] of done) if (this.#waiting.get(key) === waiting) this.#waiting.delete(key);
 	}
 
-	/**
-	 * Makes the entries of a renamed directory wait in its place.
-	 * @returns them
-	 */
+	/** Queues the entries of a renamed directory and returns them. */
 	async #unfold(
 		files: JournalFiles,
 		path: Buffer,
@@ -381,7 +389,7 @@ export class HistoryKeeper {
 		const added: Array<readonly [string, PendingVersion]> = [];
 		for (const {name, isDirectory} of (await files.entries(path)) ?? []) {
 			const key = `${path.toString('latin1')}/${Buffer.from(name).toString('latin1')}`;
-			// A file that was changed since has its own record.
+			// A file changed since the rename has its own record.
 			if (this.#waiting.has(key) || this.#waiting.size >= WAITING_MAX) continue;
 			const waiting = {isDirectory, record, sinceMs};
 			this.#waiting.set(key, waiting);
@@ -398,16 +406,16 @@ export class HistoryKeeper {
 		if (found === null) await requireMissing(files, indexOf(this.#node));
 		const bytes = found ?? Buffer.alloc(0);
 		const versions = (this.#versions = new KeptVersions(decodeIndex(bytes)));
-		// Readers would miss versions behind a torn tail: have the index rewritten.
+		// Readers would miss versions after a torn tail, so force a rewrite.
 		this.#indexBytes = readFrames(bytes).rest === 'end' ? bytes.length : Number.MAX_SAFE_INTEGER;
 		const named = new Set(versions.all.map(({hash}) => hash));
-		// Contents kept just before the end of a run may be missing in the index.
+		// Remove contents that were stored just before a shutdown and never indexed.
 		for (const name of (await files.listAgain(objectsOf(this.#node))) ?? [])
 			if (!named.has(name)) await files.remove(`${objectsOf(this.#node)}/${name}`);
 		return versions;
 	}
 
-	/** Writes the index first: it must not name contents that are gone. */
+	/** Prunes the history. The index is written first, so that it never refers to removed contents. */
 	async #rewrite(
 		files: JournalFiles,
 		all: readonly KeptVersion[],
@@ -423,7 +431,7 @@ export class HistoryKeeper {
 	}
 }
 
-/** The versions of the wanted files that all nodes keep, oldest first. */
+/** Returns the matching versions from the indexes of all nodes, oldest first. */
 const versionsWhere = async (
 	files: JournalFiles,
 	isWanted: (path: Buffer) => boolean,
@@ -439,15 +447,15 @@ const versionsWhere = async (
 };
 
 /**
- * The versions of a file, oldest first. Of consecutive versions with equal content only the last is returned: each node that changed the
- * file may have kept one, and a change of owner or mode makes another.
+ * Lists the versions of a file, oldest first. Of consecutive versions with equal content only the last is returned:
+ * every node that changed the file may have archived one, and a change of owner or mode adds another.
  */
 export const historyOf = async (files: JournalFiles, path: Uint8Array): Promise<readonly KeptVersion[]> => {
 	const found = await versionsWhere(files, each => each.equals(path));
 	return found.filter(({hash}, i) => found[i + 1]?.hash !== hash);
 };
 
-/** The newest version of each file below a directory, by path. The directory may be gone. */
+/** Lists the newest version of each file below a directory, sorted by path. The directory need not exist any more. */
 export const historyBelow = async (
 	files: JournalFiles,
 	path: Uint8Array,
@@ -464,13 +472,13 @@ export const historyBelow = async (
 	return versions.map((version, i) => ({...version, isRemoved: states[i] == null}));
 };
 
-/** The content with that hash, from any node; null when no node keeps it any more. */
+/** Reads archived content by its SHA-256 from any node's history. Returns null if no node retains it. */
 export const contentOf = async (files: JournalFiles, hash: string): Promise<Buffer | null> => {
 	for (const name of (await files.listAgain(HISTORY_DIRECTORY)) ?? []) {
 		const node = parseNodeUuid(name);
 		const content =
 			node === undefined ? null : await files.read(`${objectsOf(node)}/${hash}`, HISTORY_FILE_MAX_BYTES);
-		// Content whose write was cut off does not match its hash.
+		// An interrupted write leaves content that does not match its hash.
 		if (content !== null && createHash('sha256').update(content).digest('hex') === hash) return content;
 	}
 	return null;

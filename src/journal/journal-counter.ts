@@ -1,4 +1,4 @@
-/** Keeps the journal's counter over restarts. Numbers are reserved ahead, so that none is used twice. */
+/** Persists the journal's counter across restarts. Values are reserved in blocks, so that none is used twice. */
 import {readFileSync} from 'node:fs';
 import path from 'node:path';
 import * as z from 'zod';
@@ -7,7 +7,7 @@ import {replaceFileOnAnyDisk} from '../util/replace-file.ts';
 
 const FILE = 'journal.json';
 const MAX_BYTES = 4096;
-/** Numbers reserved ahead; a run that was cut off leaves up to so many unused. */
+/** Size of a reserved block. A crash leaves up to this many values unused. */
 const RESERVE = 1 << 16;
 
 const schema = z.object({format: z.literal(1), next: z.int().nonnegative(), clean: z.boolean()});
@@ -22,21 +22,23 @@ const read = (file: string): Kept | undefined => {
 	}
 };
 
-/** Also on a full disk: this node goes on through the other servers, and may have been restarted. */
+/** Works on a full disk too: the node keeps running through the other servers, and may have been restarted. */
 const write = (file: string, kept: Kept): void => replaceFileOnAnyDisk(file, encodeJson(kept));
 
+/** The counter reservation of one run of hekafsd, stored in the state directory. */
 export class JournalCounter {
 	readonly #file: string;
-	/** This run's numbers begin after this one. */
+	/** This run's counters start after this value. */
 	readonly start: number;
-	/** Whether the previous run ended regularly; true for the first one. */
+	/** Whether the previous run shut down cleanly; true for the first run. */
 	readonly cleanly: boolean;
 	#reserved: number;
 
 	/**
-	 * @param directory hekafsd's --state
-	 * @param nowMs the lowest first number of a run. It is above all used numbers, of which there are fewer than one a millisecond. The file
-	 * may be older than the last run, as after a rollback of the machine
+	 * @param directory hekafsd's `--state` directory.
+	 * @param nowMs Lower bound for `start`, in case the file is outdated, as after a rollback of the machine. It exceeds
+	 *   all used values, because fewer than one is used per millisecond.
+	 * @throws The system error if the reservation cannot be written.
 	 */
 	constructor(directory: string, nowMs: number = Date.now()) {
 		this.#file = path.join(directory, FILE);
@@ -47,24 +49,24 @@ export class JournalCounter {
 		write(this.#file, {format: 1, next: this.#reserved, clean: false});
 	}
 
-	/** To be called regularly with the last number used. */
+	/** Extends the reservation when half of it is used. Call this regularly with the last counter used. */
 	used(counter: number): void {
 		if (counter < this.#reserved - RESERVE / 2) return;
 		try {
 			write(this.#file, {format: 1, next: counter + RESERVE, clean: false});
 		} catch {
-			// A disk that went read-only. The next call tries again, and a run begins no earlier than its clock.
+			// The disk has become read-only. The next call retries, and a new run never starts below the current time.
 			return;
 		}
 		this.#reserved = counter + RESERVE;
 	}
 
-	/** Restores the state before this run, which did not begin after all. */
+	/** Restores the previous state if this run did not start after all. */
 	undo(): void {
 		write(this.#file, {format: 1, next: this.start, clean: this.cleanly});
 	}
 
-	/** To be called when the run has ended and its records are written. */
+	/** Records a clean shutdown. Call this once all records are written. */
 	close(counter: number): void {
 		write(this.#file, {format: 1, next: counter, clean: true});
 	}

@@ -1,4 +1,7 @@
-/** The journal as the rest of hekafsd uses it: writes this node's records, follows those of the other nodes, keeps versions of files, answers `log`. */
+/**
+ * The journal's facade: writes this node's records, follows those of other nodes, archives file versions and serves
+ * `log`.
+ */
 import {type Backing, directoryOf} from '../backing/backing.ts';
 import {describeError} from '../errors.ts';
 import {JournalFollower, readJournals} from './follower.ts';
@@ -14,52 +17,54 @@ import {FileVersions} from './versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {repeat} from '../util/repeat.ts';
 
-/** Writers don't wait this long for the journal, but a call that hangs must be noticed. */
+/** Deadline for each call. Users never wait this long for the journal, but a hung call must be detected. */
 const TIMEOUT_MS = 10_000;
 
+/** Wraps a backing for use by the journal, with the journal's deadline on each call. */
 export const filesOf = (backing: Backing): JournalFiles => directoryOf(backing, () => TIMEOUT_MS);
 
 /**
- * How often records are written. The servers serve the users, too: on busy ones all work for the journal takes no more than a sixth of the
- * time.
+ * How often records are written. On busy servers, all journal work is limited to a sixth of the time in favour of
+ * users.
  */
 const WRITING = {everyMs: 100, share: 12, restMaxMs: 1000};
-/** How often other nodes' journals are looked at. */
+/** How often the journals of other nodes are polled. */
 const FOLLOWING = {everyMs: 1000, share: 20, restMaxMs: 5000};
 /**
- * How often, and for how long each time, the content of changed files is read for the history. Also on busy servers: content that is
- * overwritten before it was read is in no version.
+ * How often, and for how long, changed files are archived. Not throttled on busy servers, because content that is
+ * overwritten before it is read is lost to the history.
  */
 const KEEPING = {everyMs: 1000};
 const KEEPING_LIMIT_MS = 100;
-/** How long the end of hekafsd waits for the last records. */
+/** How long shutdown waits for the last records. */
 const END_TIMEOUT_MS = 3000;
-/** How long callers wait for the filesystem right after the start; it is usually mounted by then. */
+/** How long readers wait for the filesystem after startup; it is usually mounted by then. */
 const START_MS = 10_000;
 
 export interface JournalOptions {
 	readonly node: JournalNode;
 	readonly counter: JournalCounter;
-	/** Undefined while it is not mounted. */
+	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => JournalOverlay | undefined;
 	/**
-	 * Called with all records, this node's and the others', as they become known.
-	 * @param areNew false for those of the past, which are read after each start
+	 * Called with the records of all nodes, including this one, as they become known.
+	 * @param areNew False for the past records that are replayed after each start.
 	 */
 	readonly onRecords?: (node: NodeUuid, records: readonly JournalRecord[], areNew: boolean) => void;
-	/** Called when records of another node are missing, with the time since which they are (ms since 1970, by its clock). */
+	/** Called on a gap in another node's journal, with its start in ms since the epoch by that node's clock. */
 	readonly onMissing?: (sinceMs: number) => void;
 }
 
 export interface JournalFigures {
-	/** By node: the number of its last change that is known here. */
+	/** The last counter seen from each node. */
 	readonly counters: ReadonlyMap<string, number>;
 	/** Records of this node that are not written yet. */
 	readonly waiting: number;
-	/** Records that were lost for lack of room. */
+	/** Records lost because the ring buffer was full. */
 	readonly dropped: number;
 }
 
+/** Runs the journal's writer, follower and history archiver, and answers queries about them. */
 export class Journal {
 	readonly #o: JournalOptions;
 	readonly #history: HistoryKeeper;
@@ -70,7 +75,7 @@ export class Journal {
 	readonly #listeners = new Set<(line: LogLine) => void>();
 	#ends: ReadonlyArray<() => void> = [];
 	#ending = false;
-	/** Whether old versions could be kept the last time. */
+	/** Whether the last attempt to archive succeeded. */
 	#keepsHistory = true;
 	#following: Promise<void> = Promise.resolve();
 	readonly #startedAtMs = performance.now();
@@ -91,23 +96,23 @@ export class Journal {
 				this.#learn(node.self, records);
 				this.#history.changed(records);
 			},
-			onProblem: problem => node.ports.log(`the journal can't be written now: ${describeError(problem)}`),
+			onProblem: problem => node.ports.log(`cannot write the journal: ${describeError(problem)}`),
 		});
 		this.#history = new HistoryKeeper(node.self, () => (this.#mayWrite() ? this.#files() : undefined));
 		this.#follower = new JournalFollower({
-			// The mount of a node that defers is cut off.
+			// A node that defers a switch has a fenced mount.
 			files: () => (node.switching.isDeferred ? undefined : this.#files()),
 			onlyOnce: each => each === node.self,
 			onEntries: (from, entries) => this.#read(from, entries),
 		});
 	}
 
-	/** The version of the whole filesystem, as far as it is known here: one line. */
+	/** The version vector of the whole filesystem as seen by this node, formatted as one line. */
 	get version(): string {
 		return formatVector(this.#versions.all);
 	}
 
-	/** For the metrics. */
+	/** Statistics for the metrics. */
 	get figures(): JournalFigures {
 		return {
 			counters: this.#versions.all,
@@ -116,6 +121,7 @@ export class Journal {
 		};
 	}
 
+	/** Starts the background loops. */
 	start(): void {
 		const records = this.#o.overlay()?.records;
 		if (records !== undefined) void this.#writeWhenAsked(records);
@@ -136,13 +142,13 @@ export class Journal {
 		];
 	}
 
-	/** Writes all records so far, and keeps the versions that wait: within some seconds. */
+	/** Writes all pending records and archives all queued files. Gives up after 3 s. */
 	async settle(): Promise<void> {
 		const late = new Promise<void>(resolve => setTimeout(resolve, END_TIMEOUT_MS).unref());
 		await Promise.race([this.#keeper.turn().then(async () => this.#keepHistory()), late]);
 	}
 
-	/** Writes the remaining records. To be called when the overlay has stopped and the mount is still there. */
+	/** Stops the loops and flushes. Call this after the overlay has stopped and before the backing is unmounted. */
 	async stop(): Promise<void> {
 		for (const end of this.#ends) end();
 		this.#ending = true;
@@ -151,7 +157,10 @@ export class Journal {
 		if (last !== undefined && this.#keeper.waiting === 0) this.#o.counter.close(last);
 	}
 
-	/** The audit trail as it stands in the filesystem. Rejects when the filesystem can't be read. */
+	/**
+	 * Reads the matching lines of the audit trail from all journals, ordered by time.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
+	 */
 	async log(query: LogQuery): Promise<readonly LogLine[]> {
 		await this.#keeper.turn();
 		const entries = await this.#reading(async files => {
@@ -163,26 +172,29 @@ export class Journal {
 		return mergeLines(lines);
 	}
 
-	/** The versions of a file that are still kept, oldest first. Rejects when the filesystem can't be read. */
+	/**
+	 * Lists the retained versions of a file, oldest first.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the filesystem cannot be read.
+	 */
 	async versionsOf(path: Uint8Array): Promise<readonly KeptVersion[]> {
 		await this.#keeper.turn();
 		await this.#keepHistory();
 		return this.#reading(async files => historyOf(files, path));
 	}
 
-	/** The newest version of each file below a directory, which may be gone. Rejects as `versionsOf` does. */
+	/** Lists the newest version of each file below a directory, which need not exist. Throws like `listVersions`. */
 	async newestBelow(path: Uint8Array): ReturnType<typeof historyBelow> {
 		return this.#reading(async files => historyBelow(files, path));
 	}
 
-	/** The content of a version; null when it is no longer kept. */
+	/** Reads the content of a version, or returns null if it was pruned. Throws like `listVersions`. */
 	async content({hash}: KeptVersion): Promise<Buffer | null> {
 		return this.#reading(async files => contentOf(files, hash));
 	}
 
 	/**
-	 * Calls `onLine` with each line that becomes known from now on.
-	 * @returns a function that ends this
+	 * Calls `onLine` for each matching line from now on.
+	 * @returns A function that unsubscribes.
 	 */
 	follow(query: LogQuery, onLine: (line: LogLine) => void): () => void {
 		const listener = (line: LogLine): void => {
@@ -192,28 +204,29 @@ export class Journal {
 		return () => this.#listeners.delete(listener);
 	}
 
-	/** Reads all journals up to their present end. */
+	/** Reads all journals to their current end. Never rejects. */
 	async catchUp(): Promise<void> {
 		await this.#follow();
 	}
 
 	/**
-	 * As `catchUp`, but reads nothing unless a node has touched the directory of journals: cheap enough for ten times a second. Never rejects.
-	 * @returns whether the journals were read to their end once, so that further records count as new
+	 * Like `catchUp`, but reads nothing unless the journal directory was touched. Cheap enough to call ten times per
+	 * second. Never rejects.
+	 * @returns Whether all journals have been read to their end once, so that further records are new.
 	 */
 	async listen(): Promise<boolean> {
 		await this.#follow(true);
 		return this.#follower.isCaughtUp;
 	}
 
-	/** The mount that the journals are read through; undefined while there is none. */
+	/** File access through the current mount; undefined while nothing is mounted. */
 	get files(): JournalFiles | undefined {
 		return this.#files();
 	}
 
 	/**
-	 * Runs `write`; a change of the server set waits for it.
-	 * @returns undefined when nothing may be written now
+	 * Runs `write` as an in-flight mutation, so that a change of the server set waits for it.
+	 * @returns undefined if writes are not allowed now.
 	 */
 	async writing<T>(write: (files: JournalFiles) => Promise<T>): Promise<T | undefined> {
 		const files = this.#files();
@@ -231,8 +244,8 @@ export class Journal {
 	}
 
 	/**
-	 * Records are written only through the mount for which the gate is open (P1). At the end of hekafsd, those of changes acknowledged
-	 * before are still written.
+	 * Records are written only through the mount for which the gate is open (P1). During shutdown, records of changes
+	 * that were already acknowledged are still written.
 	 */
 	#mayWrite(): boolean {
 		const {current, ports} = this.#o.node;
@@ -248,7 +261,7 @@ export class Journal {
 		if (question !== undefined && this.#keeper.waiting === 0) records!.written(question);
 	}
 
-	/** Writes records at once when an operation waits until they are in the journal (`untilWritten`). */
+	/** Writes at once whenever an operation waits for its record to reach the journal. */
 	async #writeWhenAsked(records: JournalOverlay['records']): Promise<void> {
 		for (let question = 0; !this.#ending;) {
 			await records.untilAsked(question);
@@ -258,8 +271,8 @@ export class Journal {
 	}
 
 	/**
-	 * Counts the write as a mutation in flight, as those of users are. So a change of the server set waits for it before the fence.
-	 * Otherwise it would leave something that has to be healed while writers wait.
+	 * Counts the write as an in-flight mutation, like those of users, so that a change of the server set drains it
+	 * before the fence. Otherwise it would leave a pending heal while writers are blocked.
 	 */
 	async #counted<T>(write: () => Promise<T>): Promise<T> {
 		const {gate} = this.#o.node.ports;
@@ -271,20 +284,19 @@ export class Journal {
 		}
 	}
 
-	/** Content that can't be kept now is kept at a later turn. */
+	/** Archives queued files. Failures are logged once and retried on a later tick. */
 	async #keepHistory(only?: Parameters<HistoryKeeper['turn']>[0]): Promise<void> {
 		try {
 			await this.#history.turn(only);
 			this.#keepsHistory = true;
 		} catch (error) {
-			if (this.#keepsHistory)
-				this.#o.node.ports.log(`no old versions of files can be kept now: ${describeError(error)}`);
+			if (this.#keepsHistory) this.#o.node.ports.log(`cannot archive file versions: ${describeError(error)}`);
 			this.#keepsHistory = false;
 		}
 	}
 
 	async #follow(isHurried = false): Promise<void> {
-		// An error of the mount is the loop's to deal with; the next turn continues from here.
+		// The control loop handles mount errors; the next tick resumes from the same position.
 		this.#following = this.#following.then(async () => this.#follower.turn(isHurried).catch(() => undefined));
 		return this.#following;
 	}
@@ -298,7 +310,7 @@ export class Journal {
 		const before = this.#o.counter.start;
 		const records = entries
 			.flatMap(entry => (entry.kind === 'record' ? [entry.record] : []))
-			// This run's own records were learnt when they were written.
+			// The records of this run were already applied when they were written.
 			.filter(record => !own || record.counter <= before);
 		const missingSinceMs = own ? undefined : this.#gaps.before(node, entries);
 		if (!own) this.#history.changedElsewhere(records);

@@ -1,18 +1,21 @@
-/** The journals of all nodes as one audit trail: filtered, ordered by time, with gaps; and its lines as JSON. Pure. */
+/** Merges the journals of all nodes into one audit trail, filters it, and formats its lines as JSON. Pure. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {type SegmentItem, type JournalRecord} from './format.ts';
 
 export interface LogQuery {
-	/** This path and all below it; from the root, without a leading slash. */
+	/** Selects this path and everything below it. Relative to the root, without a leading slash. */
 	readonly path?: Uint8Array | undefined;
 	readonly node?: NodeUuid | undefined;
 	readonly uid?: number | undefined;
 	readonly sinceMs?: number | undefined;
-	/** Also records of the locks that the hfs_* scripts take (examples/hfs-lib.sh): some thirty when a tenant is added. */
+	/**
+	 * Include records of the locks taken by the hfs_* scripts (examples/hfs-lib.sh); adding a tenant produces about
+	 * thirty.
+	 */
 	readonly locks?: boolean | undefined;
 }
 
-/** A change of the cluster's keyring, made on `node`. It comes from the keyring, not from a journal. */
+/** A change to the cluster's keyring, made on `node`. Derived from the keyring, not from a journal. */
 export interface MemberLine {
 	readonly kind: 'member';
 	readonly node: NodeUuid;
@@ -40,7 +43,7 @@ export type LogLine =
 			readonly from: number;
 			readonly to: number;
 	  }
-	/** A run of hekafsd was cut off: its last records may be missing. */
+	/** hekafsd was shut down uncleanly, so its last records may be missing. */
 	| {readonly kind: 'cut-off'; readonly node: NodeUuid; readonly timeMs: number};
 
 const SLASH = 0x2f;
@@ -49,16 +52,19 @@ const LOCKS = Buffer.from('.hfs-locks');
 const isAtOrBelow = (path: Uint8Array | null, wanted: Uint8Array): boolean => {
 	if (path === null) return false;
 	if (wanted.length === 0) return true;
-	// Called several times for each record, so it makes no copies.
+	// Avoids allocations, since this runs several times per record.
 	const begins = wanted.every((byte, i) => path[i] === byte);
 	return begins && (path.length === wanted.length || path[wanted.length] === SLASH);
 };
 
-/** Whether the record is about the scripts' locks. A file made there and then moved to its place, as a new tenant is, does not count. */
+/**
+ * Whether a record concerns the scripts' locks. Moving a file out of the lock directory, as for a new tenant, does not
+ * count.
+ */
 export const isOfLocks = ({path, to}: Pick<JournalRecord, 'path' | 'to'>): boolean =>
 	isAtOrBelow(path, LOCKS) && (to === null || isAtOrBelow(to, LOCKS));
 
-/** Whether the query selects the line. Missing records may concern any path and user, so neither filters them out. */
+/** Whether a line matches a query. Gaps pass the path and user filters, since missing records could concern any. */
 export const isChosen = (line: LogLine, query: LogQuery): boolean => {
 	if (query.node !== undefined && line.node !== query.node) return false;
 	if (query.sinceMs !== undefined && line.timeMs < query.sinceMs) return false;
@@ -72,14 +78,14 @@ export const isChosen = (line: LogLine, query: LogQuery): boolean => {
 };
 
 /**
- * The lines of one node's journal, each record once.
- * @param entries of all its segments, oldest first
+ * Converts one node's journal to log lines, removing duplicate records and marking gaps.
+ * @param entries The entries of all its segments, oldest first.
  */
 export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): readonly LogLine[] => {
 	const records = new Map<number, JournalRecord>();
 	/** Headers of segments, by the counter of the first record. */
 	const starts = new Map<number, {readonly run: number; readonly cleanly: boolean}>();
-	/** The run that has written each record. */
+	/** The run that wrote each record. */
 	const runs = new Map<number, number | undefined>();
 	let run: number | undefined;
 	for (const entry of entries) {
@@ -97,7 +103,7 @@ export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): re
 		const {counter, timeMs} = record;
 		const start = starts.get(counter);
 		if (start?.cleanly === false) lines.push({kind: 'cut-off', node, timeMs: start.run});
-		// Each run begins with a number of its own.
+		// Counters are contiguous only within a run.
 		else if (before !== undefined && counter > before + 1 && runs.get(counter) === runs.get(before))
 			lines.push({kind: 'missing', node, timeMs, from: before + 1, to: counter - 1});
 		lines.push({kind: 'record', node, timeMs, record});
@@ -106,7 +112,7 @@ export const linesOfNode = (node: NodeUuid, entries: readonly SegmentItem[]): re
 	return lines;
 };
 
-/** The lines of one node that a query selects. With a path, a run that was cut off is shown only if it changed something there. */
+/** Filters one node's lines. With a path filter, an unclean shutdown is shown only if that run changed the path. */
 export const chosenLines = (lines: readonly LogLine[], query: LogQuery): readonly LogLine[] => {
 	let touched = false;
 	return lines.filter(line => {
@@ -139,19 +145,19 @@ export const mergeLines = (nodes: ReadonlyArray<readonly LogLine[]>): readonly L
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
 
-/** Control characters and bytes that are not UTF-8 could mislead the reader of a line. */
+/** Control characters and invalid UTF-8 could mislead the reader of a line. */
 const escapeByte = (byte: number): string => `\\x${byte.toString(16).padStart(2, '0')}`;
 
 /**
- * The path as text: printable UTF-8 as it is, a backslash as `\\`, control characters as `\xNN`. Of a path that is not UTF-8, all but
- * printable ASCII becomes `\xNN`, and so does a backslash.
+ * Escapes a path for display. In valid UTF-8, a backslash becomes `\\` and control characters become `\xNN`.
+ * Otherwise, backslashes and all bytes except printable ASCII become `\xNN`.
  */
 export const pathText = (path: Uint8Array): string => {
 	let text: string | undefined;
 	try {
 		text = utf8.decode(path);
 	} catch {
-		// Not UTF-8: names are bytes.
+		// Not UTF-8; escaped byte by byte below.
 	}
 	if (text === undefined)
 		return [...path]
@@ -174,7 +180,7 @@ interface LogNames {
 	readonly errnoName: (errno: number) => string;
 }
 
-/** The line as a JSON object (docs/INTERFACE.md, "Audit trail"). */
+/** Converts a line to its JSON form (docs/INTERFACE.md, "Audit trail"). */
 export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Record<string, unknown>> => {
 	const base = {kind: line.kind, node: line.node, time: new Date(line.timeMs).toISOString()};
 	if (line.kind === 'missing') return {...base, from: line.from, to: line.to};
@@ -192,7 +198,7 @@ export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Recor
 		...(r.to === null ? {} : {to: pathText(r.to)}),
 		uid: r.uid,
 		pid: r.pid,
-		// Any user can give a process any name.
+		// Escaped, because any user can give a process any name.
 		command: pathText(Buffer.from(r.command)),
 		result: r.errno === 0 ? 'ok' : errnoName(r.errno),
 		...(r.operation === 'write' ? {writes: r.writes, bytes: r.bytes} : {}),

@@ -1,4 +1,4 @@
-/** What the journal needs of the rest of hekafsd: the node, the overlay, and the files that it keeps in the filesystem itself. */
+/** The interfaces through which the journal uses the node, the overlay and its own files. */
 import {setTimeout as delay} from 'node:timers/promises';
 import {type Backing, type Directory} from '../backing/backing.ts';
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
@@ -6,7 +6,7 @@ import {type Gate} from '../membership/gate.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type Pace} from '../util/repeat.ts';
 
-/** Described in src/heal/controller-state.ts. */
+/** The subset of the controller state that the journal uses; see src/heal/controller-state.ts. */
 export interface JournalNode {
 	readonly self: NodeUuid;
 	readonly ports: {readonly gate: Gate; readonly log: (text: string) => void};
@@ -56,14 +56,14 @@ const NOT_NOW: ReadonlySet<HekafsErrorCode | undefined> = new Set<HekafsErrorCod
 	'HEKAFS_NOT_RUNNING',
 ]);
 
-/** Whether an error is one of the whole filesystem, not of one file. */
+/** Whether an error means that the whole filesystem is temporarily unavailable, as opposed to one file. */
 export const isNotNow = (error: unknown): boolean => NOT_NOW.has(errorCodeOf(error));
 
 /**
- * Reads journals or history for a user. Waits for a mount that is just coming; if none comes, the error says what to do.
- * @param files undefined while nothing is mounted
- * @param untilMs by performance.now(): retries until then
- * @throws HekafsError HEKAFS_MOUNT_LOST when the filesystem can't be read; else what `read` throws
+ * Runs a read of the journals or the history for a user, and retries while the filesystem is unavailable.
+ * @param files Returns undefined while nothing is mounted.
+ * @param untilMs Retry deadline, by performance.now().
+ * @throws HekafsError HEKAFS_MOUNT_LOST after the deadline; any non-retryable error from `read`.
  */
 export const whenReadable = async <T>(
 	files: () => JournalFiles | undefined,
@@ -80,8 +80,8 @@ export const whenReadable = async <T>(
 		if (performance.now() >= untilMs)
 			throw new HekafsError(
 				'HEKAFS_MOUNT_LOST',
-				"the journal and the history can't be read now: they lie in the filesystem itself, which needs a quorum of the config servers",
-				{remedy: 'Which servers are missing, and what to do, tells: hfs_config status'},
+				'cannot read the journal and the history: they are stored in the filesystem, which needs a quorum of config servers',
+				{remedy: 'To see which servers are down, run: hfs_config status'},
 			);
 		await delay(AGAIN_AFTER_MS);
 	}

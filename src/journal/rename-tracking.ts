@@ -1,13 +1,10 @@
-/**
- * Follows names through the records of all nodes: which are gone for good, where files went, and which names they had before. Bounded; no
- * I/O.
- */
+/** Tracks removals and renames through the records of all nodes. Uses bounded memory and no I/O. */
 import {type SegmentItem, type FileState, type JournalRecord, type Operation, REMOVING} from './format.ts';
 import {isOfLocks, type LogLine} from './log.ts';
 
-/** A file got a name, or lost it: by a rename or for good. */
+/** A name was added to a file, renamed or removed. */
 interface Event {
-	/** Position in the order of time. */
+	/** Position in chronological order. */
 	readonly index: number;
 	readonly name: string;
 	readonly what: 'came' | 'moved' | 'removed';
@@ -16,7 +13,7 @@ interface Event {
 	readonly record: JournalRecord;
 }
 
-/** Operations that give a file a name: `to`, or the path where there is none. */
+/** Operations that add a name: the record's `to`, or its `path` if it has no `to`. */
 export const COMING: ReadonlySet<Operation> = new Set<Operation>([
 	'create',
 	'mkdir',
@@ -27,13 +24,13 @@ export const COMING: ReadonlySet<Operation> = new Set<Operation>([
 	'exchange',
 ]);
 
-/** Names are bytes; the string has a character for each. */
+/** Converts a path to a Latin-1 string, one character per byte, for use as a key. */
 export const nameOf = ({buffer, byteOffset, length}: Uint8Array): string =>
 	Buffer.from(buffer, byteOffset, length).toString('latin1');
-/** The inverse of `nameOf`. */
+/** The inverse of `toPathKey`. */
 const pathOf = (name: string): Uint8Array => Buffer.from(name, 'latin1');
 
-/** The directories above a name, outermost first, without the root. */
+/** Returns the ancestors of a path, outermost first, without the root. */
 export const directoriesAbove = (name: string): readonly string[] =>
 	[...name.matchAll(/\//g)].map(({index}) => name.slice(0, index));
 
@@ -41,8 +38,8 @@ const S_IFMT = 0o170000;
 const S_IFDIR = 0o040000;
 
 /**
- * The names that a record gives to directories, as far as it tells: then each name below may lead to a file that had left it before. A
- * directory can only be renamed; one that is made has nothing in it.
+ * Returns the names to which a record may have moved a directory. Any path below them may then refer again to a file
+ * that had left it. Only renames count, since a new directory is empty.
  */
 export const directoriesGiven = ({operation, path, to, after}: JournalRecord): readonly string[] => {
 	if (path === null || to === null || (operation !== 'rename' && operation !== 'exchange')) return [];
@@ -50,11 +47,11 @@ export const directoriesGiven = ({operation, path, to, after}: JournalRecord): r
 	return after === null || (after.mode & S_IFMT) === S_IFDIR ? [nameOf(to)] : [];
 };
 
-/** Finds where missing names went, and the last state of removed directories. */
+/** An index of renames and removals, used to find out what became of a missing path. */
 export class Departures {
 	readonly #events = new Map<string, Event[]>();
 
-	/** @param lines of all nodes, oldest first */
+	/** @param lines The audit trail of all nodes, oldest first. */
 	constructor(lines: readonly LogLine[]) {
 		for (const [index, line] of lines.entries()) {
 			if (line.kind !== 'record' || line.record.errno !== 0 || line.record.path === null) continue;
@@ -77,13 +74,13 @@ export class Departures {
 		}
 	}
 
-	/** Whether the file at that name was renamed. Moves below a script's lock don't count: the script removes the file there. */
+	/** Whether the file at this path was renamed. A move into a script's lock directory counts as a removal instead. */
 	wasRenamed(name: string): boolean {
 		const last = this.#events.get(name)?.at(-1);
 		return last?.what === 'moved' && !isOfLocks({path: last.record.to, to: null});
 	}
 
-	/** The state of a directory when it was removed, under this name or a later one; undefined when no record has it. */
+	/** Returns a directory's state at its removal, following renames; undefined if no record has it. */
 	lastStateOf(directory: string): FileState | undefined {
 		const last = this.#eventsOf(directory, events => events.at(-1)).at(-1);
 		return last && this.#stateAfter(directory, last);
@@ -100,8 +97,8 @@ export class Departures {
 	}
 
 	/**
-	 * One event of the name, and one move of each directory above it, in the order of time. Removals above don't matter: the name must be
-	 * gone before.
+	 * Selects one event for the path and one rename for each ancestor, in chronological order. Removals of ancestors are
+	 * irrelevant, because the path must have been removed first.
 	 */
 	#eventsOf(name: string, choose: (events: readonly Event[]) => Event | undefined): readonly Event[] {
 		const own = choose(this.#events.get(name) ?? []);
@@ -114,12 +111,12 @@ export class Departures {
 
 const MAKING = new Set<Operation>(['create', 'mknod', 'symlink']);
 
-/** A name that a file got or lost, or both. */
+/** A file gained a name, lost one, or both. */
 interface NameChange {
 	readonly timeMs: number;
 	readonly from: string | undefined;
 	readonly to: string | undefined;
-	/** Whether the file was made then. */
+	/** Whether this change created the file. */
 	readonly isMade: boolean;
 }
 
@@ -131,17 +128,18 @@ const stepOf = ({operation, path, to, timeMs}: JournalRecord): NameChange | unde
 	return operation === 'link' ? {timeMs, from: undefined, to: nameOf(to), isMade: false} : undefined;
 };
 
-/** Finds the name that a file had before its present one. Takes the entries of each node's journal in any number of parts. */
+/** Finds the names that files had before their last rename. */
 export class FormerNames {
 	readonly #steps: ReadonlyMap<string, NameChange[]>;
-	/** Names that were given to directories, and when. */
+	/** Names to which directories were renamed, and when. */
 	readonly #directories: Array<{readonly name: string; readonly timeMs: number}> = [];
 
-	/** @param inos inode numbers of the files, 16 hexadecimal digits each */
+	/** @param inos Inode numbers of the files to track, 16 hexadecimal digits each. */
 	constructor(inos: Iterable<string>) {
 		this.#steps = new Map([...inos].map(ino => [ino, []]));
 	}
 
+	/** Consumes journal entries. A journal may be passed in any number of parts. */
 	read(entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind !== 'record' || entry.record.errno !== 0) continue;
@@ -154,13 +152,14 @@ export class FormerNames {
 	}
 
 	/**
-	 * @param name the file's present name
-	 * @returns undefined when the records don't show it, or show that the file may have both names
+	 * Returns a file's former name.
+	 * @param name The file's current name.
+	 * @returns undefined if the records do not show it, or if the file may have both names.
 	 */
 	of(ino: string, name: string): string | undefined {
 		const former = this.#formerOf(ino, name);
 		const sinceMs = Math.min(...(this.#steps.get(ino) ?? []).map(({timeMs}) => timeMs));
-		// The rename of a directory above gives the file another path, of which there is no record.
+		// Renaming an ancestor changes the file's path without a record for the file.
 		const isMoved = this.#directories.some(
 			each => each.timeMs >= sinceMs && [name, former].some(one => one?.startsWith(`${each.name}/`)),
 		);
@@ -178,28 +177,31 @@ export class FormerNames {
 			isWhole ||= isMade;
 		}
 		if (names.has(name)) return former !== undefined && !names.has(former) ? former : undefined;
-		// The node that renamed the file died before it wrote the record. So the former name is the only one in the records, if they go back to
-		// when the file was made: else it may have had the present name then, and the other one may be a link.
+		// The renaming node died before it wrote the record. The only recorded name is the former one, provided that the
+		// records go back to the file's creation. Otherwise the current name may be older, and the other one a hard link.
 		return isWhole && names.size === 1 ? [...names][0] : undefined;
 	}
 }
 
-/** Most removals that are remembered; the oldest go first. */
+/** Maximum number of removals tracked; the oldest are evicted. */
 const REMOVALS_MAX = 8192;
 
 export interface Removal {
 	readonly path: Uint8Array;
-	/** 16 hexadecimal digits. No other file ever gets it: GlusterFS derives it from the gfid. */
+	/** 16 hexadecimal digits. Never reused, because GlusterFS derives it from the gfid. */
 	readonly ino: string;
 	readonly timeMs: number;
 }
 
-/** Files that are gone for good, as far as records came in order (see `LastWords`). If one exists again, GlusterFS has restored it. (ADR-0061) */
+/**
+ * Tracks deleted files. If one exists again, GlusterFS has resurrected it (ADR-0061). Records can arrive out of order,
+ * so confirm with `Tombstones` before acting.
+ */
 export class Removals {
-	/** By inode number, since journals are read in any order. Names are kept as strings, see `Renames`. */
+	/** By inode number, since journals are read in any order. Names are stored as strings; see `RenameTracker`. */
 	readonly #removals = new Map<string, {readonly name: string; readonly timeMs: number}>();
 
-	/** Only the removal of a file's last name counts. A file that was changed, or got a name, after it still exists. */
+	/** Applies records. Only the removal of a file's last link counts, and a later change or new link cancels it. */
 	learn(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, errno, path, after, timeMs} = record;
@@ -209,36 +211,36 @@ export class Removals {
 				if (removal !== undefined && timeMs >= removal.timeMs) this.#removals.delete(after.ino);
 				continue;
 			}
-			// Scripts take and release locks by the thousand, and deal with leftovers themselves.
+			// Scripts take and release thousands of locks, and clean up leftovers themselves.
 			if (isOfLocks(record)) continue;
 			this.#removals.set(after.ino, {name: nameOf(path), timeMs});
 			if (this.#removals.size > REMOVALS_MAX) this.#removals.delete(this.#removals.keys().next().value!);
 		}
 	}
 
-	/** Files in a directory come before it. */
+	/** All tracked removals, with the entries of a directory before the directory. */
 	get all(): readonly Removal[] {
 		return [...this.#removals]
 			.toSorted(([, a], [, b]) => (a.name < b.name ? 1 : -1))
 			.map(([ino, {name, timeMs}]) => ({path: pathOf(name), ino, timeMs}));
 	}
 
-	/** To be called when all servers agree that these files are gone. */
+	/** Stops tracking removals on which all servers agree. */
 	forget(removals: readonly Removal[]): void {
 		for (const {ino} of removals) this.#removals.delete(ino);
 	}
 }
 
 /**
- * The removed files that exist again.
- * @param found the present file at each path
+ * Returns the removals whose file exists again.
+ * @param found The current file at each removal's path.
  */
 export const returnedAmong = (
 	removals: readonly Removal[],
 	found: ReadonlyArray<FileState | null>,
 ): readonly Removal[] => removals.filter(({ino}, i) => found[i]?.ino === ino);
 
-/** Most renames that are remembered; the oldest go first. */
+/** Maximum number of renames tracked; the oldest are evicted. */
 const RENAMES_MAX = 8192;
 
 export interface Rename {
@@ -248,13 +250,14 @@ export interface Rename {
 }
 
 /**
- * Files that were renamed, as far as records came in order (see `LastWords`). If one has both names, GlusterFS has restored the former one.
- * (ADR-0062)
+ * Tracks renamed files. If one has both names, GlusterFS has resurrected the former name (ADR-0062). Records can
+ * arrive out of order, so confirm with `Tombstones` before acting.
  */
 export class Renames {
-	/** By the former name: only its last rename counts. Not as bytes: a view of a record keeps the whole buffer in memory. */
+	/** The last rename from each name. Strings are used because a view into a record would pin its whole buffer. */
 	readonly #renames = new Map<string, {readonly to: string; readonly timeMs: number}>();
 
+	/** Applies records. A rename is dropped once its source name is in use again. */
 	learn(records: readonly JournalRecord[]): void {
 		for (const record of records) {
 			const {operation, errno, path, to, timeMs} = record;
@@ -273,18 +276,19 @@ export class Renames {
 		}
 	}
 
+	/** All tracked renames. */
 	get all(): readonly Rename[] {
 		return [...this.#renames].map(([from, {to, timeMs}]) => ({from: pathOf(from), to: pathOf(to), timeMs}));
 	}
 
-	/** To be called when all servers agree on these renames. */
+	/** Stops tracking renames on which all servers agree. */
 	forget(renames: readonly Rename[]): void {
 		for (const {from} of renames) this.#renames.delete(nameOf(from));
 	}
 
 	/**
-	 * Forgets the rename of a name that was given to a file again. Journals are read one after the other, so an older record may come late;
-	 * when it is that of the rename, nothing is forgotten.
+	 * Drops the rename from a name that is in use again. Journals are read one by one, so this record may be older than
+	 * the rename, which is then retained.
 	 */
 	#given(name: string, timeMs: number): void {
 		if ((this.#renames.get(name)?.timeMs ?? Infinity) <= timeMs) this.#renames.delete(name);
@@ -292,9 +296,9 @@ export class Renames {
 }
 
 /**
- * The inode number if both names lead to one file; undefined for directories.
- * @param former the file at the former name
- * @param current the file at the present name
+ * Returns the inode number if both names refer to the same file and it is not a directory.
+ * @param former The file at the former name.
+ * @param current The file at the current name.
  */
 export const fileOfBoth = (former: FileState, current: FileState | null): string | undefined =>
 	former.ino === current?.ino && (former.mode & S_IFMT) !== S_IFDIR ? former.ino : undefined;

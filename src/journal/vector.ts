@@ -1,11 +1,12 @@
-/** Version vectors: for each node the number of its last change that the version contains. Pure. */
+/** Version vectors: for each node, the counter of its last change that a version includes. Pure. */
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 
 export type VersionVector = ReadonlyMap<NodeUuid, number>;
 
-/** `before`: the second contains the first, and more. */
+/** `before` means that the second vector strictly dominates the first. */
 export type VectorOrder = 'equal' | 'before' | 'after' | 'concurrent';
 
+/** Compares two vectors. A missing node counts as 0. */
 export const compareVectors = (a: VersionVector, b: VersionVector): VectorOrder => {
 	const within = (x: VersionVector, y: VersionVector): boolean =>
 		[...x].every(([node, counter]) => counter <= (y.get(node) ?? 0));
@@ -14,7 +15,7 @@ export const compareVectors = (a: VersionVector, b: VersionVector): VectorOrder 
 	return less ? (more ? 'equal' : 'before') : more ? 'after' : 'concurrent';
 };
 
-/** The least vector that contains all of them. */
+/** Returns the element-wise maximum. */
 export const joinVectors = (vectors: Iterable<VersionVector>): VersionVector => {
 	const joined = new Map<NodeUuid, number>();
 	for (const vector of vectors)
@@ -22,14 +23,14 @@ export const joinVectors = (vectors: Iterable<VersionVector>): VersionVector => 
 	return joined;
 };
 
-/** One line, sorted by node: `UUID:COUNTER,UUID:COUNTER`; empty for the empty vector. */
+/** Formats a vector as `UUID:COUNTER,UUID:COUNTER`, sorted by node. The empty vector gives an empty string. */
 export const formatVector = (vector: VersionVector): string =>
 	[...vector]
 		.toSorted(([a], [b]) => (a < b ? -1 : 1))
 		.map(([node, counter]) => `${node}:${counter}`)
 		.join(',');
 
-/** @returns undefined when the text is not a vector in the form of `formatVector` */
+/** Parses the output of `formatVector`. Returns undefined for malformed text. */
 export const parseVector = (text: string): VersionVector | undefined => {
 	const vector = new Map<NodeUuid, number>();
 	if (text === '') return vector;

@@ -59,12 +59,12 @@ export class FileVersions {
 }
 
 /**
- * Which attributes match a server's copy to the record that it results from. `inode`: the copies are different files. `attributes`: owner
- * and mode are in question; the times of a directory change with every name in it. `state`: all of them.
+ * Which attributes match a replica to the record that produced it. `inode`: for replicas that are different files.
+ * `attributes`: owner and mode only, since a directory's times change with every entry. `state`: all attributes.
  */
 export type KnownBy = 'inode' | 'attributes' | 'state';
 
-/** A server's copy whose version is wanted. */
+/** A replica whose version is to be determined. */
 interface WantedCopy {
 	readonly state: FileState;
 	readonly by: KnownBy;
@@ -82,10 +82,7 @@ const isResultOf = ({state, by}: WantedCopy, {operation, errno, after}: JournalR
 	!REMOVING.has(operation) &&
 	FIELDS[by].every(field => after[field] === state[field]);
 
-/**
- * Finds out which changes a server's copy of a file contains. Takes the entries of each node's journal in their order, in any number of
- * parts.
- */
+/** Determines from the journals which changes each replica of a file includes. */
 export class CopyVersions<Key> {
 	readonly #wanted: ReadonlyMap<Key, WantedCopy>;
 	readonly #found = new Map<Key, VersionVector>();
@@ -95,6 +92,7 @@ export class CopyVersions<Key> {
 		this.#wanted = wanted;
 	}
 
+	/** Consumes a node's journal entries, in order, in any number of parts. */
 	read(node: NodeUuid, entries: readonly SegmentItem[]): void {
 		for (const entry of entries) {
 			if (entry.kind === 'seen') this.#seen.set(node, entry.seen);
@@ -102,14 +100,14 @@ export class CopyVersions<Key> {
 			const {record} = entry;
 			for (const [key, copy] of this.#wanted) {
 				if (!isResultOf(copy, record)) continue;
-				// The node knew these changes when it made its own: the copy contains them.
+				// The node had seen these changes when it made its own, so the replica includes them.
 				const before = [this.#found.get(key) ?? new Map(), this.#seen.get(node) ?? new Map()];
 				this.#found.set(key, joinVectors([...before, new Map([[node, record.counter]])]));
 			}
 		}
 	}
 
-	/** @returns undefined when no record matches the copy: it is older than the journals, or was not made through the mount point */
+	/** Returns a replica's version; undefined if it predates the journals or was not written through the overlay. */
 	of(key: Key): VersionVector | undefined {
 		return this.#found.get(key);
 	}

@@ -1,4 +1,4 @@
-/** Writes this node's journal: takes the records that requests have left, and appends many at a time. */
+/** Writes this node's journal: drains the records queued by requests and appends them in batches. */
 import {type NodeUuid} from '../membership/ids.ts';
 import {nameOf} from './rename-tracking.ts';
 import {
@@ -20,32 +20,32 @@ import {OUT_OF_ORDER} from './gaps.ts';
 import {compareVectors, type VersionVector} from './vector.ts';
 import {type JournalFiles} from './ports.ts';
 
-/** Most records that wait while nothing can be written. More are dropped, and the journal shows that their counters are missing. */
+/** Maximum number of records buffered while writes fail. Further records are dropped and show up as a gap. */
 const PENDING_MAX = 20_000;
-/** Most records of one append: far less than the network transfers in a second. */
+/** Maximum records per append; far less than the network transfers in a second. */
 const BATCH_MAX = 1000;
 const DIRECTORY_MODE = 0o700;
 const FILE_MODE = 0o600;
 
 export interface KeeperOptions {
 	readonly node: NodeUuid;
-	/** When this run of hekafsd began, ms since 1970. */
+	/** When this run of hekafsd started, in ms since the epoch. */
 	readonly run: number;
-	/** Whether the previous run ended regularly. */
+	/** Whether the previous run shut down cleanly. */
 	readonly cleanly: boolean;
-	/** This run's counters begin after this one. Records up to it are those that a killed hekafsd had not written. */
+	/** This run's counters start after this value. Lower ones belong to unwritten records of a killed hekafsd. */
 	readonly start: number;
-	/** Takes the records that requests have left since the last call. */
+	/** Returns the records queued since the last call. */
 	readonly drain: () => readonly Buffer[];
-	/** Called when all records that were taken are written. */
+	/** Called once all drained records are written. */
 	readonly release: () => void;
-	/** Where to write; undefined while nothing may be written. */
+	/** Returns undefined while writes are not allowed. */
 	readonly files: () => JournalFiles | undefined;
-	/** The other nodes' changes that this node knows. */
+	/** Returns the changes of other nodes that this node has seen. */
 	readonly seen: () => VersionVector;
-	/** Called with the records that were written, in the order of counters. */
+	/** Called with the written records, in counter order. */
 	readonly onRecords: (records: readonly JournalRecord[]) => void;
-	/** Called when writing begins to fail. */
+	/** Called on the first of a series of write failures. */
 	readonly onProblem: (problem: unknown) => void;
 }
 
@@ -54,6 +54,7 @@ interface Segment {
 	size: number;
 }
 
+/** Appends this node's records to its journal, and rotates and prunes the segments. */
 export class JournalKeeper {
 	readonly #o: KeeperOptions;
 	#pending: JournalRecord[] = [];
@@ -61,12 +62,12 @@ export class JournalKeeper {
 	#cleanly: boolean;
 	/** The counter of the last record that was written. */
 	#last: number | undefined;
-	/** The last vector in the segment. */
+	/** The last `seen` vector written to the segment. */
 	#told: VersionVector | undefined;
 	#failing = false;
 	/**
-	 * Most records of the next append: half as many after a failure, twice as many after a success. With distant servers the lookups of a
-	 * whole batch can take longer than the deadline of a call, and the same batch would fail for ever.
+	 * Size limit of the next batch: halved after a failure, doubled after a success. With distant servers, the lookups
+	 * for a full batch can exceed the deadline, and the same batch would never succeed.
 	 */
 	#batchMax = BATCH_MAX;
 	#turning: Promise<void> = Promise.resolve();
@@ -76,12 +77,12 @@ export class JournalKeeper {
 		this.#cleanly = options.cleanly;
 	}
 
-	/** Records that were taken from the requests and are not written yet. */
+	/** The number of records drained but not yet written. */
 	get waiting(): number {
 		return this.#pending.length;
 	}
 
-	/** Writes all records that wait. Turns run one after the other. Never rejects. */
+	/** Writes all pending records. Concurrent calls are serialized. Never rejects. */
 	async turn(): Promise<void> {
 		this.#turning = this.#turning.then(async () => this.#turn());
 		return this.#turning;
@@ -97,7 +98,7 @@ export class JournalKeeper {
 				this.#failing = false;
 				this.#batchMax = Math.min(BATCH_MAX, this.#batchMax * 2);
 			} catch (error) {
-				// A partial append has left a torn tail, and readers would miss records behind it: begin a new segment.
+				// A partial append leaves a torn tail that hides later records from readers, so start a new segment.
 				this.#segment = undefined;
 				if (!this.#failing) this.#o.onProblem(error);
 				this.#failing = true;
@@ -113,7 +114,7 @@ export class JournalKeeper {
 			const entry = decodeEntry(payload);
 			if (entry.kind === 'record' && this.#pending.length < PENDING_MAX) this.#pending.push(entry.record);
 		}
-		// Threads may add their records in another order than they took the counters.
+		// Threads can queue their records in a different order than they took their counters.
 		this.#pending.sort((a, b) => a.counter - b.counter);
 	}
 
@@ -123,7 +124,7 @@ export class JournalKeeper {
 		return next < 0 ? batch : batch.slice(0, next);
 	}
 
-	/** Whether the second counter is of a later run than the first. Each run has segments of its own: readers tell runs apart by them. */
+	/** Whether `counter` belongs to a later run than `before`. Readers rely on each run having its own segments. */
 	#isNextRun(before: number, counter: number): boolean {
 		return before <= this.#o.start && counter > before + OUT_OF_ORDER;
 	}
@@ -131,7 +132,7 @@ export class JournalKeeper {
 	async #write(files: JournalFiles, batch: readonly JournalRecord[]): Promise<void> {
 		const records = await this.#lookAt(files, batch);
 		const first = batch[0]!.counter;
-		// The killed run goes on with its last records; it was cut off after them.
+		// Records recovered from a killed run continue that run. The unclean shutdown is marked after them.
 		if (this.#last === undefined) this.#cleanly ||= first <= this.#o.start;
 		else if (this.#isNextRun(this.#last, first)) {
 			this.#segment = undefined;
@@ -145,7 +146,7 @@ export class JournalKeeper {
 			payloads.push(encodeSeen(seen));
 		for (const record of records) payloads.push(encodeRecord(record));
 		segment.size = await files.append(segment.path, encodeFrames(payloads), FILE_MODE);
-		// Other nodes read the journals when this mtime changes. A node that misses it finds the records some seconds later.
+		// Other nodes poll this mtime. A node that misses the change finds the records a few seconds later.
 		await files.touch(JOURNAL_DIRECTORY).catch(() => undefined);
 		this.#told = seen;
 		this.#cleanly = true;
@@ -158,7 +159,9 @@ export class JournalKeeper {
 		return {node: this.#o.node, run: this.#o.run, first, cleanly: this.#cleanly};
 	}
 
-	/** Looks each changed file up once. `after` may therefore show later changes, too (docs/FORMATS.md). */
+	/**
+	 * Fills in `after`, with one stat per changed file. It can therefore reflect later changes too (docs/FORMATS.md).
+	 */
 	async #lookAt(files: JournalFiles, batch: readonly JournalRecord[]): Promise<readonly JournalRecord[]> {
 		const changed = batch.map(changedName);
 		const names = namesLeft(batch, changed);
@@ -183,16 +186,16 @@ export class JournalKeeper {
 	}
 }
 
-/** The path, as by `nameOf`, at which a change has left a file; null: it has left none. */
+/** Returns the path key at which a change leaves a file, or null if it leaves none. */
 const changedName = ({operation, errno, path, to}: JournalRecord): string | null => {
 	const changed = errno !== 0 || REMOVING.has(operation) ? null : (to ?? path);
 	return changed && nameOf(changed);
 };
 
 /**
- * The paths at which the changes have left files. A path that was removed or renamed again is left out: scripts write a file under another
- * name first.
- * @param changed `changedName` of each record
+ * Returns the paths that still hold a changed file at the end of the batch. This skips the temporary names that
+ * scripts write to and then rename or remove.
+ * @param changed The result of `getChangedPath` for each record.
  */
 const namesLeft = (
 	batch: readonly JournalRecord[],

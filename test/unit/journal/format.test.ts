@@ -1,4 +1,4 @@
-/** Frames, records, vectors, segment names: round trips, and hostile bytes. */
+/** Round trips and malformed input for frames, records, vectors and segment names. */
 import test from 'ava';
 import fc from 'fast-check';
 import {Packr} from 'msgpackr';
@@ -20,7 +20,7 @@ import {compareVectors, formatVector, joinVectors, parseVector} from '../../../s
 import {stateOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
-test('frames are read up to where they were torn, wherever that is', t => {
+test('reads all complete frames wherever the data is truncated', t => {
 	const frames = ['one', 'two', 'three'].map(text => encodeFrame(Buffer.from(text)));
 	const whole = Buffer.concat(frames);
 	t.deepEqual(readFrames(whole).payloads.map(String), ['one', 'two', 'three']);
@@ -33,7 +33,7 @@ test('frames are read up to where they were torn, wherever that is', t => {
 	}
 });
 
-test('a byte that changed ends the reading before its frame', t => {
+test('stops before a frame with a corrupted byte', t => {
 	const first = encodeFrame(Buffer.from('first'));
 	for (let at = 0; at < 13; at++) {
 		const second = encodeFrame(Buffer.from('other'));
@@ -44,7 +44,7 @@ test('a byte that changed ends the reading before its frame', t => {
 	}
 });
 
-test('a frame is neither empty nor larger than allowed', t => {
+test('rejects empty and oversized frames', t => {
 	t.throws(() => encodeFrame(Buffer.alloc(0)), {instanceOf: RangeError});
 	t.throws(() => encodeFrame(Buffer.alloc(FRAME_MAX_BYTES + 1)), {instanceOf: RangeError});
 	t.is(readFrames(Buffer.alloc(64)).rest, 'broken');
@@ -60,7 +60,7 @@ const states = fc
 		stateOf({ino: ino.toString(16).padStart(16, '0'), size, mtimeNsec, mode, mtimeSec: -5}),
 	);
 
-test('records come back as they were', t => {
+test('round-trips records', t => {
 	fc.assert(
 		fc.property(
 			fc.record({
@@ -86,7 +86,7 @@ test('records come back as they were', t => {
 	);
 });
 
-test('headers and vectors come back as they were', t => {
+test('round-trips headers and vectors', t => {
 	const header = {node: uuidOf(1), run: 1_700_000_000_000, first: 2 ** 52, cleanly: false};
 	t.deepEqual(decodeEntry(encodeHeader(header)), {kind: 'header', header});
 	const seen = new Map([
@@ -97,7 +97,7 @@ test('headers and vectors come back as they were', t => {
 	t.deepEqual(entry.kind === 'seen' && [...entry.seen], [...seen].toReversed());
 });
 
-test('hostile bytes are unknown, never an error', t => {
+test('decodes malformed input as unknown without throwing', t => {
 	fc.assert(
 		fc.property(fc.uint8Array({maxLength: 100}), bytes => {
 			t.truthy(decodeEntry(Buffer.from(bytes)).kind);
@@ -126,7 +126,7 @@ test('hostile bytes are unknown, never an error', t => {
 		t.is(decodeEntry(packr.pack(value)).kind, 'unknown', JSON.stringify(value));
 });
 
-test('what a newer version appends to a record is passed over', t => {
+test('ignores fields that a newer version appends to a record', t => {
 	const packr = new Packr({useRecords: false});
 	const entry = decodeEntry(packr.pack([3, 1, 2, 'write', null, null, 0, 0, '', 0, 0, 0, null, 'new']));
 	t.is(entry.kind, 'record');
@@ -134,7 +134,7 @@ test('what a newer version appends to a record is passed over', t => {
 
 const vector = (...counters: number[]) => new Map(counters.map((n, i) => [uuidOf(i + 1), n] as const));
 
-test('vectors: order, join, one line', t => {
+test('compares, joins, formats and parses vectors', t => {
 	t.is(compareVectors(vector(1, 2), vector(1, 2)), 'equal');
 	t.is(compareVectors(vector(1), vector(1, 2)), 'before');
 	t.is(compareVectors(vector(3, 2), vector(1, 2)), 'after');
@@ -149,7 +149,7 @@ test('vectors: order, join, one line', t => {
 		t.is(parseVector(bad), undefined, bad);
 });
 
-test('segments: names sort as records do, the oldest go', t => {
+test('names segments in record order and expires the oldest', t => {
 	const name = segmentName(1_795_590_329_457, []);
 	t.is(name, '0001795590329457-0000.journal');
 	t.is(segmentName(1_795_590_329_457, [name]), '0001795590329457-0001.journal');

@@ -1,4 +1,4 @@
-/** History: content once, the last versions of each file, nothing named that is not there. */
+/** The history deduplicates content, retains recent versions, and never refers to missing content. */
 import test from 'ava';
 import fc from 'fast-check';
 import {
@@ -40,7 +40,7 @@ const historyIn = () => {
 	return {files, keeper, change, objects};
 };
 
-test('each content can be had again, also after the file is gone; equal content is kept once', async t => {
+test('retains each content after the file is removed, and stores equal content once', async t => {
 	const {files, change, objects} = historyIn();
 	for (const content of ['one', 'two', 'two', 'one']) await change(content);
 	await change('one', 'other');
@@ -52,11 +52,11 @@ test('each content can be had again, also after the file is gone; equal content 
 	t.deepEqual(await historyOf(files, Buffer.from('a')), []);
 });
 
-test('files that come with a renamed directory are kept, those in directories below it, too', async t => {
+test('archives the files in a renamed directory recursively', async t => {
 	const {files, keeper} = historyIn();
 	const rename = {operation: 'rename', path: Buffer.from('new/x'), to: Buffer.from('d/x')} as const;
 	for (const name of ['d/x/key', 'd/x/sub/f', 'd/xy']) files.files.set(name, Buffer.from(name));
-	// Made and written aside, where it is no more.
+	// The file was written under a path that no longer exists.
 	keeper.changed([
 		recordOf(1, {path: Buffer.from('new/x/key'), after: stateOf()}),
 		recordOf(2, {...rename, after: stateOf({mode: 0o40755})}),
@@ -73,7 +73,7 @@ test('files that come with a renamed directory are kept, those in directories be
 	t.deepEqual(await below('d/x/key'), []);
 });
 
-test('several nodes kept the same content: one version, with a time at which it was that', async t => {
+test('merges equal content from several nodes into one version with a valid time', async t => {
 	const files = new MemoryJournal();
 	const keepers = [1, 2, 3].map(n => new HistoryKeeper(uuidOf(n), () => files));
 	const write = (node: number, timeMs: number, content: string): void => {
@@ -95,7 +95,7 @@ test('several nodes kept the same content: one version, with a time at which it 
 	);
 });
 
-test('the last versions of a file stay, their contents too, and nothing else', async t => {
+test('retains only the newest versions of a file and their contents', async t => {
 	const {files, change, objects} = historyIn();
 	for (let i = 0; i < VERSIONS_PER_FILE + VERSIONS_SLACK + 1; i++) await change(`content ${i}`);
 	await change('content 1', 'other');
@@ -105,7 +105,7 @@ test('the last versions of a file stay, their contents too, and nothing else', a
 	t.is(objects().length, VERSIONS_PER_FILE + 1);
 });
 
-test('a file that still changes waits until it rests, but not for ever', async t => {
+test('debounces a changing file, up to a maximum delay', async t => {
 	const {files, keeper, objects} = historyIn();
 	files.files.set('a/b', Buffer.from('one'));
 	const changedAt = (timeMs: number): void =>
@@ -121,13 +121,13 @@ test('a file that still changes waits until it rests, but not for ever', async t
 		changedAt(now);
 		await keeper.turn({nowMs: now, limitMs: NO_LIMIT});
 	}
-	t.is(objects().length, 1, 'it never rested');
+	t.is(objects().length, 1, 'the file never stopped changing');
 	changedAt(began + LONGEST_WAIT_MS);
 	await keeper.turn({nowMs: began + LONGEST_WAIT_MS, limitMs: NO_LIMIT});
 	t.is(objects().length, 2);
 });
 
-test('a turn that has no time leaves what waits to the next one', async t => {
+test('leaves queued files to the next flush when the budget is used up', async t => {
 	const {files, keeper, objects} = historyIn();
 	files.files.set('a/b', Buffer.from('one'));
 	keeper.changed([recordOf(1, {path: PATH, after: stateOf(), timeMs: 1000})]);
@@ -137,7 +137,7 @@ test('a turn that has no time leaves what waits to the next one', async t => {
 	t.is(objects().length, 1);
 });
 
-test('the index is told of all files of a turn at once; of none that was not kept', async t => {
+test('appends to the index once per flush, and only for archived files', async t => {
 	const {files, keeper} = historyIn();
 	const appended: string[] = [];
 	const append = files.append.bind(files);
@@ -162,7 +162,7 @@ test('the index is told of all files of a turn at once; of none that was not kep
 	t.is((await historyOf(files, names[2]!)).length, 1);
 });
 
-test('a restart goes on with what was kept; a torn index loses only its tail', async t => {
+test('resumes after a restart, and loses only the tail of a torn index', async t => {
 	const {files, change, objects} = historyIn();
 	await change('one');
 	await change('two');
@@ -171,7 +171,7 @@ test('a restart goes on with what was kept; a torn index loses only its tail', a
 	files.files.set('a/b', Buffer.from('three'));
 	again.changed([recordOf(9, {path: PATH, after: stateOf()})]);
 	await again.turn();
-	t.is(objects().length, 2, 'what no index names is gone');
+	t.is(objects().length, 2, 'unreferenced content is removed');
 	const versions = await historyOf(files, PATH);
 	t.deepEqual(await Promise.all(versions.map(async ({hash}) => String(await contentOf(files, hash)))), [
 		'one',
@@ -179,7 +179,7 @@ test('a restart goes on with what was kept; a torn index loses only its tail', a
 	]);
 });
 
-test('a torn index is rewritten also when the first look at it was cut off', async t => {
+test('rewrites a torn index even if the first load failed', async t => {
 	const {files, change} = historyIn();
 	await change('one');
 	await change('two');
@@ -197,7 +197,7 @@ test('a torn index is rewritten also when the first look at it was cut off', asy
 	t.is(String(await contentOf(files, versions.at(-1)!.hash)), 'four');
 });
 
-test('a later change is the newer version, also when the clock of the node before was ahead', async t => {
+test("orders versions correctly when the previous writer's clock is ahead", async t => {
 	const files = new MemoryJournal();
 	const keepers = [1, 2].map(n => new HistoryKeeper(uuidOf(n), () => files));
 	const record = (timeMs: number) => recordOf(timeMs, {path: PATH, after: stateOf(), timeMs});
@@ -212,7 +212,7 @@ test('a later change is the newer version, also when the clock of the node befor
 	t.is(String(await contentOf(files, versions.at(-1)!.hash)), 'of 1');
 });
 
-test('an index that has become too long can be read, and loses the oldest versions at the next change', async t => {
+test('reads an oversized index and prunes it at the next change', async t => {
 	const {files, keeper, objects} = historyIn();
 	const names = Array.from({length: 800}, (_, i) => `${i}`.padEnd(4000, '-'));
 	for (const name of names) files.files.set(name, Buffer.from(name));
@@ -231,7 +231,7 @@ test('an index that has become too long can be read, and loses the oldest versio
 	t.true(objects().length < 600);
 });
 
-test('an index that GlusterFS denies is not taken for an empty one', async t => {
+test('does not treat a spurious ENOENT for the index as an empty history', async t => {
 	const {files, change, objects} = historyIn();
 	await change('one');
 	const again = new HistoryKeeper(NODE, () => files);
@@ -246,7 +246,7 @@ test('an index that GlusterFS denies is not taken for an empty one', async t => 
 	t.is((await historyOf(files, PATH)).length, 2);
 });
 
-test('a failing filesystem: what was not kept is kept later', async t => {
+test('retries archiving after a filesystem error', async t => {
 	const {files, keeper, change} = historyIn();
 	await change('one');
 	files.failAfter = 5;
@@ -257,14 +257,14 @@ test('a failing filesystem: what was not kept is kept later', async t => {
 	t.is(String(await contentOf(files, versions[1]!.hash)), 'two');
 });
 
-test('content that is not what its name says is not given', async t => {
+test('does not return content that fails its hash', async t => {
 	const {files, change, objects} = historyIn();
 	await change('one');
 	files.files.set(objects()[0]!, Buffer.from('on'));
 	t.is(await contentOf(files, (await historyOf(files, PATH))[0]!.hash), null);
 });
 
-test('a renamed directory with a file in split brain holds up no other file', async t => {
+test('does not let split brain in a renamed directory block other files', async t => {
 	const {files, keeper, objects} = historyIn();
 	files.files.set('a/b', Buffer.from('one'));
 	files.entries = async () => Promise.reject(Object.assign(new Error('EIO'), {code: 'EIO'}));
@@ -277,7 +277,7 @@ test('a renamed directory with a file in split brain holds up no other file', as
 	t.is(objects().length, 1);
 });
 
-test('directories, failures and removals have no history', async t => {
+test('archives nothing for directories, failures and removals', async t => {
 	const {files, keeper, objects} = historyIn();
 	keeper.changed([
 		recordOf(1, {after: stateOf({mode: 0o40755})}),
@@ -302,7 +302,7 @@ const version = (hash: string, over: Partial<KeptVersion> = {}): KeptVersion => 
 	...over,
 });
 
-test('a file that has its former content again is a new version: another node may have had a different one', async t => {
+test('records a new version for unchanged content, since another node may have changed it in between', async t => {
 	const {files, keeper} = historyIn();
 	const write = async (counter: number, content: string): Promise<void> => {
 		files.files.set('a/b', Buffer.from(content));
@@ -323,7 +323,7 @@ test('a file that has its former content again is a new version: another node ma
 	t.deepEqual(await timesOf(), [3, 4, 5]);
 });
 
-test('versions that differ in time alone take one place', t => {
+test('counts versions that differ only in time as one', t => {
 	const times = Array.from({length: 50}, (_, i) => version('a', {timeMs: i}));
 	const versions = new KeptVersions([version('b'), ...times]);
 	t.false(versions.isTooMuch);
@@ -336,7 +336,7 @@ test('versions that differ in time alone take one place', t => {
 	);
 });
 
-test('large contents push the oldest out', t => {
+test('evicts the oldest versions when the contents exceed the size limit', t => {
 	const size = 30 * 1024 * 1024;
 	const versions = ['a', 'b', 'c'].map(hash => version(hash, {size}));
 	t.deepEqual(
@@ -345,9 +345,9 @@ test('large contents push the oldest out', t => {
 	);
 });
 
-test('it is known at once that there is too much, however many versions there are', t => {
+test('detects exceeded limits incrementally for any sequence of versions', t => {
 	const change = fc.record({file: fc.nat(1), hash: fc.nat(40), size: fc.nat(5 * 1024 * 1024)});
-	// Without bias: small numbers never come to what is too much.
+	// Disable fast-check's bias, since small numbers never reach the limits.
 	const changed = fc.noBias(fc.array(change, {maxLength: 100, size: 'max'}));
 	const outcomes = new Set<boolean>();
 	fc.assert(
@@ -372,7 +372,7 @@ test('it is known at once that there is too much, however many versions there ar
 			const left = countOf(versions.all) - countOf(keptOf(versions.all));
 			const bytes = [...sizes.values()].reduce((sum, size) => sum + size, 0);
 			outcomes.add(versions.isTooMuch);
-			// If nothing were left out, the next version would have the index rewritten again.
+			// Pruning must drop something, or every new version would rewrite the index.
 			if (versions.isTooMuch) t.true(left > 0);
 			else t.true(left <= 2 * VERSIONS_SLACK || bytes > HISTORY_MAX_BYTES);
 			if (bytes > HISTORY_MAX_BYTES + HISTORY_SLACK_BYTES) t.true(versions.isTooMuch);
@@ -381,7 +381,7 @@ test('it is known at once that there is too much, however many versions there ar
 	t.is(outcomes.size, 2);
 });
 
-test('a version is chosen by the beginning of its hash', t => {
+test('selects a version by a prefix of its hash', t => {
 	const versions = [
 		version('abcd1'),
 		version('abcd2'),

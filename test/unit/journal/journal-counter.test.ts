@@ -7,7 +7,7 @@ import {parseSince, parseUser, logText} from '../../../src/cli/log.ts';
 import {pathFromRoot} from '../../../src/util/paths.ts';
 import {uuidOf} from '../../support/sets.ts';
 
-test('no number is given twice, whatever ends the run', t => {
+test('never reuses a counter, however a run ends', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-counter-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const first = new JournalCounter(directory, 1000);
@@ -24,14 +24,14 @@ test('no number is given twice, whatever ends the run', t => {
 	const clean = new JournalCounter(directory, 0);
 	t.deepEqual([clean.start, clean.cleanly], [again.start + 3, true]);
 	clean.close(clean.start + 1000);
-	// A snapshot of the machine is put back.
+	// Simulate restoring a snapshot of the machine.
 	writeFileSync(path.join(directory, 'journal.json'), state);
 	t.is(new JournalCounter(directory, 4_000_000).start, 4_000_000);
 	writeFileSync(path.join(directory, 'journal.json'), '{"format": 2}');
 	t.is(new JournalCounter(directory, 5_000_000).start, 5_000_000);
 });
 
-test('paths are taken from the mount point or from its root', t => {
+test('resolves paths given with the mount point or relative to it', t => {
 	t.is(pathFromRoot('/etc/hekafs/a/../b/', '/etc/hekafs'), 'b');
 	t.is(pathFromRoot('a/b', '/etc/hekafs'), 'a/b');
 	t.is(pathFromRoot('/etc/hekafs', '/etc/hekafs'), '');
@@ -40,7 +40,7 @@ test('paths are taken from the mount point or from its root', t => {
 		t.throws(() => pathFromRoot(bad, '/etc/hekafs'), {code: 'HEKAFS_USAGE'}, bad);
 });
 
-test('times, ages and users', t => {
+test('parses times, ages and users', t => {
 	t.is(parseSince('15m', 1_000_000), 100_000);
 	t.is(parseSince('2d', 1_000), 0);
 	t.is(parseSince('1970-01-01T00:00:01Z', 0), 1000);
@@ -50,7 +50,7 @@ test('times, ages and users', t => {
 	t.throws(() => parseUser('eve', ''), {code: 'HEKAFS_USAGE'});
 });
 
-test('lines for people', t => {
+test('formats log lines as text', t => {
 	const base = {node: uuidOf(1), time: '2026-01-31T12:00:00.000Z'};
 	const record = {...base, kind: 'record', operation: 'write', path: 'a', uid: 0, pid: 5, command: 'sh'};
 	const text = (value: object) => logText(JSON.stringify(value), () => 'h1');

@@ -1,4 +1,4 @@
-/** Writing and reading journals: nothing is lost by a failing append, nothing is told twice, gaps are shown. */
+/** Writing and reading journals: a failed append loses nothing, records are delivered once, and gaps are shown. */
 import test from 'ava';
 import {FileVersions} from '../../../src/journal/versions.ts';
 import {JournalFollower} from '../../../src/journal/follower.ts';
@@ -66,7 +66,7 @@ const readAll = async (files: MemoryJournal): Promise<Map<NodeUuid, SegmentItem[
 const countersIn = (entries: readonly SegmentItem[] = []): number[] =>
 	entries.flatMap(entry => (entry.kind === 'record' ? [entry.record.counter] : []));
 
-test('records are written in the order of counters, with how the file is then', async t => {
+test('writes records in counter order with the current file state', async t => {
 	const files = new MemoryJournal();
 	files.states_.set('a/b', stateOf());
 	const {keeper, push, written} = keeperOn(files);
@@ -85,7 +85,7 @@ test('records are written in the order of counters, with how the file is then', 
 	);
 });
 
-test('a name that went again is not looked up, one that came back is', async t => {
+test('stats only the paths that still exist at the end of a batch', async t => {
 	const files = new MemoryJournal();
 	const asked: string[] = [];
 	files.states = async paths => {
@@ -117,7 +117,7 @@ test('a name that went again is not looked up, one that came back is', async t =
 	);
 });
 
-test('what can not be written now is written later, after a torn append in a file of its own', async t => {
+test('retries failed writes, in a new segment after a torn append', async t => {
 	const files = new MemoryJournal();
 	const {keeper, push, problems, place} = keeperOn(files);
 	push(recordOf(1));
@@ -137,7 +137,7 @@ test('what can not be written now is written later, after a torn append in a fil
 	t.is([...files.files.keys()].length, 2);
 });
 
-test('what killed runs had not written comes once, before the line that says that they were cut off', async t => {
+test('delivers the unwritten records of killed runs once, before the unclean shutdown line', async t => {
 	const files = new MemoryJournal();
 	const killed = keeperOn(files);
 	killed.push(recordOf(1));
@@ -145,14 +145,14 @@ test('what killed runs had not written comes once, before the line that says tha
 	files.failAfter = 20;
 	killed.push(recordOf(2), recordOf(3));
 	await killed.keeper.turn();
-	t.is(killed.place.released, 1, 'what is not written is not released');
+	t.is(killed.place.released, 1, 'unwritten records are not released');
 	const told: SegmentItem[] = [];
 	const follower = new JournalFollower({
 		files: () => files,
 		onlyOnce: () => false,
 		onEntries: (_node, entries) => told.push(...entries),
 	});
-	// The killed run has begun a segment with its last record, and did not live to release the others.
+	// The killed run started a segment for its last record, and died before releasing the others.
 	killed.push(recordOf(4));
 	files.files.set(`${journalOf(NODE)}/${segmentName(4, [])}`, Buffer.alloc(0));
 	await follower.turn();
@@ -168,26 +168,26 @@ test('what killed runs had not written comes once, before the line that says tha
 	);
 });
 
-test('records that are too many for the deadline of a call are written in smaller parts', async t => {
+test('shrinks batches that exceed the deadline', async t => {
 	const files = new MemoryJournal();
 	const states = files.states.bind(files);
 	let calls = 0;
 	files.states = async paths => {
 		calls++;
-		// A late call has its answer later, and until then the next ones fail at once.
+		// While a call is overdue, the following calls fail at once.
 		const isLate = paths.length > 100 || calls % 3 === 0;
 		return isLate ? Promise.reject(new Error('no answer in time')) : states(paths);
 	};
 	const {keeper, push} = keeperOn(files);
 	const counters = Array.from({length: 3000}, (_, i) => i + 1);
 	push(...counters.map(counter => recordOf(counter, {path: Buffer.from(`f${counter}`)})));
-	// Far fewer turns than records: after a success the parts become larger again.
+	// Far fewer flushes than records suffice, because batches grow again after a success.
 	for (let turn = 0; turn < 100; turn++) await keeper.turn();
 	t.is(keeper.waiting, 0);
 	t.deepEqual(countersIn((await readAll(files)).get(NODE)), counters);
 });
 
-test('an append that failed whole and is written again is read once', async t => {
+test('deduplicates records that were written twice after a failed append', async t => {
 	const files = new MemoryJournal();
 	const {keeper, push} = keeperOn(files);
 	push(recordOf(1), recordOf(2));
@@ -202,7 +202,7 @@ test('an append that failed whole and is written again is read once', async t =>
 	);
 });
 
-test('files are ended at their size, and the oldest go', async t => {
+test('rotates segments at their size limit and removes the oldest', async t => {
 	const files = new MemoryJournal();
 	const {keeper, push} = keeperOn(files);
 	const path = Buffer.alloc(4000, 0x61);
@@ -220,7 +220,7 @@ test('files are ended at their size, and the oldest go', async t => {
 	t.is(counters.length, counters.at(-1)! - counters[0]! + 1);
 });
 
-test('a follower reads what grows, each entry once, and a node that comes later', async t => {
+test('follower: reads each appended entry once, including those of a new node', async t => {
 	const files = new MemoryJournal();
 	const {keeper, push} = keeperOn(files);
 	const read: number[] = [];
@@ -243,7 +243,7 @@ test('a follower reads what grows, each entry once, and a node that comes later'
 	t.true([...files.files.keys()].every(path => path.startsWith(journalOf(NODE))));
 });
 
-test('a follower looks at the journals when one was written, and now and then', async t => {
+test('follower: reads the journals after a write, and periodically without one', async t => {
 	const files = new MemoryJournal();
 	const {keeper, push} = keeperOn(files);
 	const read: number[] = [];
@@ -263,7 +263,7 @@ test('a follower looks at the journals when one was written, and now and then', 
 	await follower.turn();
 	t.deepEqual(read, [1, 2]);
 
-	// A node that tells nobody that it has written.
+	// A node that fails to signal its write.
 	files.touch = async () => Promise.reject(new Error('no quorum'));
 	push(recordOf(3));
 	await keeper.turn();
@@ -271,7 +271,7 @@ test('a follower looks at the journals when one was written, and now and then', 
 	t.deepEqual(read, [1, 2, 3]);
 });
 
-test('a follower at rest looks at no more journals in a large cluster than in a small one', async t => {
+test('follower: does no more idle reads in a large cluster than in a small one', async t => {
 	const looksAmong = async (nodes: number): Promise<number> => {
 		const files = new MemoryJournal();
 		for (let i = 1; i <= nodes; i++) {
@@ -292,7 +292,7 @@ test('a follower at rest looks at no more journals in a large cluster than in a 
 	t.is(await looksAmong(50), await looksAmong(4));
 });
 
-test('a follower rests while nobody has written any journal', async t => {
+test('follower: stays idle while no journal exists', async t => {
 	const files = new MemoryJournal();
 	let listings = 0;
 	files.listAgain = async () => Promise.resolve(listings++).then(() => null);
@@ -305,7 +305,7 @@ test('a follower rests while nobody has written any journal', async t => {
 	t.is(listings, 2);
 });
 
-test('a follower in a hurry finds the first record of a node in the turn after it was written', async t => {
+test('follower: finds the first record of a node in the next fast poll', async t => {
 	const files = new MemoryJournal();
 	const read: number[] = [];
 	const follower = new JournalFollower({
@@ -331,14 +331,14 @@ const headerOf = (first: number, cleanly: boolean): SegmentItem => ({
 const shapeOf = (line: LogLine): unknown =>
 	line.kind === 'record' ? line.record.counter : line.kind === 'missing' ? [line.from, line.to] : line.kind;
 
-test('what is missing is shown: within a run, and where a run was cut off', t => {
+test('marks gaps within a run and unclean shutdowns', t => {
 	const entries = [headerOf(1, true), ...entriesOf(1, 2, 5), headerOf(100, false), ...entriesOf(100)];
 	t.deepEqual(linesOfNode(NODE, entries).map(shapeOf), [1, 2, [3, 4], 5, 'cut-off', 100]);
 	const clean = [headerOf(1, true), ...entriesOf(1), headerOf(9, true), ...entriesOf(9)];
-	t.deepEqual(linesOfNode(NODE, clean).map(shapeOf), [1, 9], 'a run begins with a number of its own');
+	t.deepEqual(linesOfNode(NODE, clean).map(shapeOf), [1, 9], 'counters are contiguous only within a run');
 });
 
-test('with a path, the end of a run that was cut off is told only where that run has changed something there', t => {
+test('shows an unclean shutdown under a path filter only if that run changed the path', t => {
 	const at = (counter: number, path: string): SegmentItem => ({
 		kind: 'record',
 		record: recordOf(counter, {path: Buffer.from(path)}),
@@ -361,7 +361,7 @@ test('with a path, the end of a run that was cut off is told only where that run
 	t.deepEqual(chosen('z'), [[201, 204]]);
 });
 
-test('nodes are merged by time, and chosen by path, user, node and time', t => {
+test('merges nodes by time and filters by path, user, node and time', t => {
 	const record = (node: NodeUuid, timeMs: number, over: Partial<JournalRecord> = {}): LogLine => ({
 		kind: 'record',
 		node,
@@ -391,10 +391,10 @@ test('nodes are merged by time, and chosen by path, user, node and time', t => {
 		[false, true, true],
 	);
 	const made = record(NODE, 1, {path: Buffer.from('.hfs-locks/new'), to: Buffer.from('tenants/A')});
-	t.true(isChosen(made, {}), 'what comes out of there is told');
+	t.true(isChosen(made, {}), 'a move out of the lock directory is shown');
 });
 
-test('a line as JSON has no byte that could mislead a reader', t => {
+test('escapes misleading bytes in JSON lines', t => {
 	t.is(pathText(Buffer.from('a b/ä')), 'a b/ä');
 	t.is(pathText(Buffer.from('a\\n\n\u001b[1m')), 'a\\\\n\\x0a\\x1b[1m');
 	t.is(pathText(Buffer.from([0x61, 0xff, 0x5c])), 'a\\xff\\x5c');

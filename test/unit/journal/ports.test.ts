@@ -1,4 +1,4 @@
-/** Reading the journal for somebody who asks: after a start it is waited for, without a quorum it is said what to do. */
+/** Reading the journal waits for the mount after startup, and gives a remedy without quorum. */
 import test from 'ava';
 import {describeError, HekafsError} from '../../../src/errors.ts';
 import {whenReadable} from '../../../src/journal/ports.ts';
@@ -6,7 +6,7 @@ import {MemoryJournal} from '../../support/memory-journal.ts';
 
 const soon = (): number => performance.now() + 10_000;
 
-test('what is not mounted yet, or has no servers yet, is waited for', async t => {
+test('retries until the filesystem is mounted and connected', async t => {
 	const files = new MemoryJournal();
 	let asked = 0;
 	const read = async (): Promise<string> => {
@@ -17,7 +17,7 @@ test('what is not mounted yet, or has no servers yet, is waited for', async t =>
 	t.is(asked, 3);
 });
 
-test('later it is said at once what to do, without the words of the system', async t => {
+test('fails with a remedy and without the system error after the deadline', async t => {
 	const cause = new Error("ENOTCONN: scandir '/proc/self/fd/37/.hekafs/journal'");
 	const lost = async (): Promise<never> =>
 		Promise.reject(new HekafsError('HEKAFS_MOUNT_LOST', 'list failed', {cause}));

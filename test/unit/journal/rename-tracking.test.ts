@@ -1,4 +1,4 @@
-/** What became of names: which are gone, where they went, what they were before. */
+/** Tracking of removed, renamed and former names. */
 import test from 'ava';
 import {
 	type SegmentItem,
@@ -18,7 +18,7 @@ import {
 import {recordOf, stateOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
-/** `[operation, path]`, then the new name of what is moved, or the mode of what is removed. */
+/** `[operation, path]`, followed by the target of a rename or the mode of a removed directory. */
 type Step = readonly [JournalRecord['operation'], string, (string | number)?];
 
 const after = (...steps: readonly Step[]): Departures =>
@@ -41,7 +41,7 @@ const modeOf = (departures: Departures, path: string): string | undefined => {
 	return state && (state.mode & 0o7777).toString(8);
 };
 
-test('a directory was as it was when it was removed last', t => {
+test('reports the state of a directory at its last removal', t => {
 	const removed = after(
 		['rmdir', 'd/sub', 0o755],
 		['rmdir', 'd', 0o755],
@@ -55,7 +55,7 @@ test('a directory was as it was when it was removed last', t => {
 	t.is(modeOf(removed, 'other'), undefined);
 });
 
-test('what was moved away is followed to where it was removed, as the hfs_* scripts do it', t => {
+test('follows renames to the removal, as done by the hfs_* scripts', t => {
 	const removed = after(
 		['rmdir', 'locks/held/1/old/acme/volumes', 0o755],
 		['rename', 'tenants/acme', 'locks/held/1/old/acme'],
@@ -72,7 +72,7 @@ test('what was moved away is followed to where it was removed, as the hfs_* scri
 	t.is(modeOf(exchanged, 'd'), '755');
 });
 
-test('an older state never stands for one that no record tells', t => {
+test('never substitutes an older state for an unrecorded one', t => {
 	t.is(modeOf(after(['rmdir', 'd', 0o755], ['mkdir', 'd']), 'd'), undefined, 'the last removal is missing');
 	t.is(modeOf(after(['rmdir', 'd', 0o755], ['rmdir', 'd']), 'd'), undefined, 'by an older hekafsd');
 	t.is(modeOf(after(['rmdir', 'd', 0o755], ['mkdir', 'd'], ['rename', 'd', 'e']), 'd'), undefined);
@@ -83,7 +83,7 @@ test('an older state never stands for one that no record tells', t => {
 	);
 });
 
-test('a name was renamed when another one stands for it; a script that moves below its lock removes', t => {
+test('distinguishes a rename from a move into the lock directory of a script', t => {
 	const gone = after(
 		['create', 'd/f.new'],
 		['rename', 'd/f.new', 'd/f'],
@@ -99,7 +99,7 @@ test('a name was renamed when another one stands for it; a script that moves bel
 	);
 });
 
-test('the directories above a name do not include the root', t => {
+test('lists the ancestors of a path without the root', t => {
 	t.deepEqual(directoriesAbove('a/b/c'), ['a', 'a/b']);
 	t.deepEqual(directoriesAbove('a'), []);
 });
@@ -114,7 +114,7 @@ type Line = readonly [
 	over?: Partial<JournalRecord>,
 ];
 
-/** The name that the file had before it was `name`, after these records. */
+/** Returns the former name of the file that is called `name` after these records. */
 const formerName = (name: string, lines: readonly Line[]): string | undefined => {
 	const names = new FormerNames([INO]);
 	const entries = lines.map(([operation, path, to, over], i): SegmentItem => ({
@@ -128,13 +128,13 @@ const formerName = (name: string, lines: readonly Line[]): string | undefined =>
 			...over,
 		}),
 	}));
-	// Journals of several nodes come one after the other.
+	// The journals of different nodes are read one after another.
 	names.read(entries.filter((_, i) => i % 2 === 1));
 	names.read(entries.filter((_, i) => i % 2 === 0));
 	return names.of(INO, name);
 };
 
-test('former names: what was renamed had another name before, and what has two names has no former one', t => {
+test('former names: finds the source of a rename, unless the file has both names', t => {
 	const made: Line = ['create', 'a.new'];
 	t.is(formerName('a', [made, ['write', 'a.new'], ['rename', 'a.new', 'a']]), 'a.new');
 	t.is(formerName('a', [made, ['rename', 'a.new', 'b'], ['rename', 'b', 'a']]), 'b');
@@ -143,7 +143,7 @@ test('former names: what was renamed had another name before, and what has two n
 	t.is(formerName('a', [['create', 'a']]), undefined);
 });
 
-test('former names: a rename that no record tells of is known by the only name that the records know', t => {
+test('former names: infers an unrecorded rename from the only recorded name', t => {
 	const made: Line = ['create', 'a.new'];
 	t.is(formerName('a', [made]), 'a.new');
 	t.is(formerName('a', [made, ['link', 'a.new', 'b']]), undefined, 'it may have been either');
@@ -153,7 +153,7 @@ test('former names: a rename that no record tells of is known by the only name t
 	t.is(
 		formerName('a', [made, ['rename', 'a.new', 'a', {errno: 5}]]),
 		'a.new',
-		'a refused one changed nothing',
+		'a failed rename changed nothing',
 	);
 	t.is(
 		formerName('a', [['create', 'other', undefined, {after: {...state, ino: 'b'.repeat(16)}}]]),
@@ -161,7 +161,7 @@ test('former names: a rename that no record tells of is known by the only name t
 	);
 });
 
-test('former names: who renames a directory may have given the file one more name', t => {
+test('former names: gives up if an ancestor was renamed', t => {
 	const directory = {after: stateOf({mode: 0o040755})};
 	const moved: Line = ['rename', 'site.new', 'site', directory];
 	t.is(formerName('site/a', [['create', 'site.new/a'], moved, ['link', 'site/a', 'site.new/a']]), undefined);
@@ -183,7 +183,7 @@ const removalOf = (path: string, ino: number, over: Partial<JournalRecord> = {})
 
 const pathsOf = (removals: Removals): string[] => removals.all.map(({path}) => Buffer.from(path).toString());
 
-test('removals: what was removed for good is known, what is in a directory first', t => {
+test('removals: lists deleted files, entries before their directory', t => {
 	const removals = new Removals();
 	removals.learn([
 		removalOf('d', 1, {operation: 'rmdir'}),
@@ -198,21 +198,21 @@ test('removals: what was removed for good is known, what is in a directory first
 	t.deepEqual(pathsOf(removals), ['d']);
 });
 
-test('removals: a file that got a name after all, or was changed since, is not gone', t => {
+test('removals: drops a file that was linked or changed later', t => {
 	const removals = new Removals();
-	// ln f g; rm f; mv g f: the link may have been too new to be counted.
+	// ln f g; rm f; mv g f: the link may have been too recent to show in the link count.
 	removals.learn([removalOf('f', 1), removalOf('h', 2), removalOf('k', 3)]);
 	const later = {after: stateOf({ino: inoOf(1)}), timeMs: removalOf('f', 1).timeMs + 5};
 	removals.learn([
 		recordOf(9, {operation: 'rename', path: Buffer.from('g'), to: Buffer.from('f'), ...later}),
 	]);
 	removals.learn([recordOf(9, {path: Buffer.from('h'), after: stateOf({ino: inoOf(2)})})]);
-	// Of another node, and read late: it came before the removal.
+	// A late record from another node that precedes the removal.
 	removals.learn([recordOf(2, {path: Buffer.from('k'), after: stateOf({ino: inoOf(3)})})]);
 	t.deepEqual(pathsOf(removals), ['k']);
 });
 
-test('removals: another file of the same name is none that is back', t => {
+test('removals: does not treat a new file with the same name as resurrected', t => {
 	const removals = new Removals();
 	removals.learn([removalOf('a', 1), removalOf('b', 2), removalOf('c', 3)]);
 	const found = [null, stateOf({ino: inoOf(2)}), stateOf({ino: inoOf(9)})];
@@ -222,7 +222,7 @@ test('removals: another file of the same name is none that is back', t => {
 	);
 });
 
-test('removals: only the last 8192', t => {
+test('removals: tracks only the last 8192', t => {
 	const removals = new Removals();
 	removals.learn(Array.from({length: 8200}, (_, i) => removalOf(`f${i}`, i)));
 	t.is(removals.all.length, 8192);
@@ -237,7 +237,7 @@ const rename = (timeMs: number, from: string, to: string, over: Partial<JournalR
 const told = (renames: Renames): string[] =>
 	renames.all.map(({from, to}) => `${Buffer.from(from).toString()} → ${Buffer.from(to).toString()}`);
 
-test('renames: the last rename from each name, as long as nothing else has got that name', t => {
+test('renames: tracks the last rename from each name until the name is reused', t => {
 	const renames = new Renames();
 	renames.learn([
 		rename(1, 'f.new', 'f'),
@@ -252,14 +252,14 @@ test('renames: the last rename from each name, as long as nothing else has got t
 	t.deepEqual(told(renames), ['f.new → f', 'd → c']);
 	renames.learn([at(9, {operation: 'create', path: Buffer.from('f.new')}), rename(10, 'f.new', 'g')]);
 	t.deepEqual(told(renames), ['d → c', 'f.new → g']);
-	// Of another node, and read late.
+	// Late records from another node.
 	renames.learn([at(3, {operation: 'create', path: Buffer.from('d')}), rename(3, 'f.new', 'f')]);
 	t.deepEqual(told(renames), ['d → c', 'f.new → g']);
 	renames.forget(renames.all.slice(0, 1));
 	t.deepEqual(told(renames), ['f.new → g']);
 });
 
-test('renames: a directory that comes brings the names in it along', t => {
+test('renames: treats the names below a moved directory as reused', t => {
 	const directory = {after: stateOf({mode: 0o40755})};
 	const renames = new Renames();
 	renames.learn([
@@ -272,14 +272,14 @@ test('renames: a directory that comes brings the names in it along', t => {
 	t.deepEqual(told(renames), ['sites/a → b', 'site.new → site']);
 });
 
-test('renames: only the last 8192', t => {
+test('renames: tracks only the last 8192', t => {
 	const renames = new Renames();
 	renames.learn(Array.from({length: 8200}, (_, i) => rename(i + 1, `f${i}`, 'f')));
 	t.is(renames.all.length, 8192);
 	t.is(told(renames)[0], 'f8 → f');
 });
 
-test('renames: one file has both names, or two files, or one name is free', t => {
+test('renames: detects when both names refer to the same file', t => {
 	const [one, two] = [stateOf({ino: '0000000000000001'}), stateOf({ino: '0000000000000002'})];
 	t.is(fileOfBoth(one, one), one.ino);
 	t.is(fileOfBoth(one, two), undefined);

@@ -23,7 +23,7 @@ const record = (counter: number, after: FileState | null, errno = 0): SegmentIte
 };
 const [A, B] = [uuidOf(1), uuidOf(2)];
 
-test('a copy has the version of the record after which the file was like it, with all that its node had seen', t => {
+test('gives a replica the version of its matching record and all that its node had seen', t => {
 	const old = state();
 	const young = state({size: 9, mtimeSec: 90});
 	const versions = new CopyVersions(
@@ -46,14 +46,14 @@ test('a copy has the version of the record after which the file was like it, wit
 	t.is(versions.of('unknown'), undefined);
 });
 
-test('files of their own are told by their inode, whatever became of them; a journal may be read twice', t => {
+test('matches different files by inode alone, and tolerates reading a journal twice', t => {
 	const versions = new CopyVersions(new Map([['file', {state: state({size: 77}), by: 'inode'}]]));
 	for (let n = 0; n < 2; n++)
 		versions.read(A, [record(4, state()), record(5, state({size: 6})), record(6, state({ino: 'f'}))]);
 	t.is(formatVector(versions.of('file')!), `${A}:5`);
 });
 
-test('owner and mode are told apart from the times, which a directory gets with every name in it', t => {
+test('matches a directory by owner and mode, ignoring its times', t => {
 	const versions = new CopyVersions(new Map([['root', {state: state({mode: 0o040755}), by: 'attributes'}]]));
 	versions.read(A, [record(4, state({mode: 0o040755, mtimeSec: 1})), record(5, state({mode: 0o040751}))]);
 	t.is(formatVector(versions.of('root')!), `${A}:4`);
