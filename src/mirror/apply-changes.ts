@@ -1,9 +1,9 @@
-/** Takes reported changes over into the copy, without a look at the whole tree where that can be done. */
+/** Applies reported changes to the mirror, avoiding a full scan where possible. */
 import {type ChangedFile} from './dirty-queue.ts';
 import {inoOf, linksOf} from './record.ts';
 import {type KnownPaths, type Scan} from './scan.ts';
 
-/** The path, and those of the directories above it. */
+/** Returns a path and all its ancestors. */
 const pathsUpFrom = (path: string): string[] =>
 	path.split('/').map((_, depth, names) => names.slice(0, depth + 1).join('/'));
 
@@ -11,11 +11,11 @@ const pathsOf = (changes: readonly ChangedFile[]): string[] =>
 	changes.map(({path}) => path).filter(path => path !== null);
 
 /**
- * Looks at the reported paths, and at the other names of the files there.
- * @param later gives the changes that were reported since these
- * @param hasOwn whether users of this node may have made some of them. Other nodes report what became of a directory in their own time
- * @returns false when a change is somewhere else: then the whole tree has to be looked at
- * @throws as `Scan`
+ * Scans the reported paths, and the other hard links of the files there.
+ * @param getLaterChanges Returns the changes reported after `changes`.
+ * @param hasLocalChanges Whether some changes may come from this node. Other nodes report directory renames later.
+ * @returns false if a change could not be located, so that a full scan is needed.
+ * @throws As `Scan`.
  */
 export const takeOver = async (
 	scan: Scan,
@@ -24,13 +24,13 @@ export const takeOver = async (
 	later: () => readonly ChangedFile[],
 	hasOwn: boolean,
 ): Promise<boolean> => {
-	// A file that was made and written to is reported by its name and by its number, but read once.
+	// A file that was created and written is reported both by name and by inode number, but read only once.
 	const reported = new Set(pathsOf(changes));
-	// A file that loses one of its names has another number of links under the others.
+	// Removing one link of a file changes the link count seen under its other names.
 	const siblings = [...known.values()].filter(
 		paths => paths.length > 1 && paths.flatMap(pathsUpFrom).some(path => reported.has(path)),
 	);
-	// Scans note where they meet these: the next change will be reported without a path, too.
+	// An empty entry makes scans record the file's path. Its next change will also be reported without one.
 	for (const {file, path} of changes)
 		if (file !== 0n && path === null && known.get(file) === undefined) known.set(file, []);
 	const found = await scan.some([...reported], new Set(pathsOf(changes.filter(({isRenamed}) => isRenamed))));
@@ -44,20 +44,20 @@ export const takeOver = async (
 	for (const statx of [...found.values(), ...(await scan.some([...others])).values()])
 		names.set(inoOf(statx), [...(names.get(inoOf(statx)) ?? []), statx]);
 
-	// If a file has left its path by a change that was reported, its new path was reported, too.
+	// If a reported change moved a file away from its path, the new path was reported too.
 	const named = new Set(pathsOf([...changes, ...later()].filter(({file}) => file === 0n)));
 	const isSought = (ino: bigint): boolean => {
 		const met = names.get(ino);
 		if (met !== undefined) return met.length < linksOf(met[0]!);
-		// The last look at the whole tree has not found it either.
+		// The last full scan did not find it either.
 		if (known.get(ino)?.length === 0) return false;
 		const path = written.get(ino) ?? null;
 		return path === null ? known.get(ino) !== undefined : !pathsUpFrom(path).some(each => named.has(each));
 	};
 	const sought = [...files].filter(isSought);
-	// The look notes where it meets them.
+	// Make the full scan record their paths.
 	for (const ino of sought) known.set(ino, []);
-	// This node knows a directory by its old path for a while after another node has moved it.
+	// After another node renames a directory, this node uses the old path for a while.
 	const isAstray = (path: string): boolean =>
 		hasOwn && scan.unreached.has(path) && !pathsUpFrom(path).some(each => each !== path && named.has(each));
 	return (

@@ -1,15 +1,15 @@
 /**
- * Reports changes by users to the follower: those of this node from the serving threads, those of others from the journals. A ring in
- * shared memory.
+ * A ring buffer in shared memory that queues changed paths for the mirror's follower. Local changes come from the
+ * serving threads, remote changes from the journals.
  */
 
-/** Counts all changes; the follower waits on it. */
+/** Header slot: the number of changes ever queued. The follower waits on it. */
 const HEAD = 0;
-/** The place up to which all changes are in the copy. */
+/** Header slot: the position up to which all changes are in the mirror. */
 const TAKEN = 1;
 const HEADER_WORDS = 4;
 const ENTRIES = 2048;
-/** Sequence, length of the path, whether it is a rename's, whether the name was made, inode number of the file, the path's bytes. */
+/** An entry holds a sequence number, the path length, two flags, the inode number and the path. */
 const ENTRY_BYTES = 384;
 const LENGTH = 4;
 const RENAMED = 6;
@@ -19,25 +19,27 @@ const PATH = 16;
 const NO_PATH = 0xffff;
 
 export interface ChangedFile {
-	/** From the root, as bytes in latin1; null: not known. Without a path and a file, the whole tree has to be looked at. */
+	/** Relative to the root, in Latin-1; null if unknown. A change with neither path nor file requires a full scan. */
 	readonly path: string | null;
-	/** The file that was changed, which was last seen at the path; 0n: whatever is at the path. */
+	/** Inode number of the changed file, last seen at `path`; 0n for whichever file is at `path`. */
 	readonly file: bigint;
-	/** Whether a rename has changed the name: if it is a directory's, changes below it were reported by other paths. */
+	/** Whether the name was involved in a rename. For a directory, changes below it were reported under other paths. */
 	readonly isRenamed: boolean;
-	/** Whether a user of this node has made the name, renamed a file to it, or linked its file. */
+	/** Whether a local user created the name, renamed a file to it, or linked its file. */
 	readonly isMade: boolean;
 }
 
 export type NameReport = Partial<Pick<ChangedFile, 'isRenamed' | 'isMade'>>;
 
+/** Allocates the shared memory for a `DirtyQueue`. */
 export const createChangedRing = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_WORDS * 4 + ENTRIES * ENTRY_BYTES);
 
+/** One thread's view of the queue. Any thread may add entries; only the follower consumes them. */
 export class ChangedRing {
 	readonly #words: Int32Array;
 	readonly #bytes: Buffer;
-	/** For inode numbers; writeBigUInt64LE takes a third of a microsecond. */
+	/** For inode numbers, because writeBigUInt64LE takes a third of a microsecond. */
 	readonly #longs: BigUint64Array;
 
 	constructor(buffer: SharedArrayBuffer) {
@@ -46,12 +48,18 @@ export class ChangedRing {
 		this.#longs = new BigUint64Array(buffer);
 	}
 
-	/** Something was changed, made or removed at a path from the root; null: somewhere. Any thread; never waits. */
+	/**
+	 * Reports that a name was created, changed or removed. Never blocks.
+	 * @param path Relative to the root; null requests a full scan.
+	 */
 	noteName(path: Uint8Array | null, {isRenamed = false, isMade = false}: NameReport = {}): void {
 		this.#note(0n, path, isRenamed, isMade);
 	}
 
-	/** A file was changed. Any thread; never waits. @param path where it was last seen; null: it has lost that name, or may soon */
+	/**
+	 * Reports that a file was changed. Never blocks.
+	 * @param path Where it was last seen; null if it has lost that name or may soon lose it.
+	 */
 	noteFile(file: bigint, path: Uint8Array | null): void {
 		this.#note(file, path, false, false);
 	}
@@ -63,7 +71,7 @@ export class ChangedRing {
 		}
 		const place = Atomics.add(this.#words, HEAD, 1);
 		const at = this.#at(place);
-		// While an entry is being written, its sequence is its place; when it is complete, one more.
+		// An entry's sequence number equals its position while it is being written, and position + 1 once it is complete.
 		Atomics.store(this.#words, at / 4, place);
 		this.#longs[(at + FILE) / 8] = file;
 		this.#bytes.writeUInt16LE(path?.length ?? NO_PATH, at + LENGTH);
@@ -74,7 +82,10 @@ export class ChangedRing {
 		Atomics.notify(this.#words, HEAD);
 	}
 
-	/** Whether a user of this node has made the name, and the follower has yet to copy it. Only the reports still in the ring count. */
+	/**
+	 * Whether a local user created this name and the follower has not mirrored it yet. Only entries still in the ring
+	 * count.
+	 */
 	isAwaited(path: Buffer): boolean {
 		const sought = path.toString('latin1');
 		const {head} = this;
@@ -83,23 +94,24 @@ export class ChangedRing {
 		return changes.findLast(each => each.file === 0n && each.path === sought)?.isMade === true;
 	}
 
-	/** Follower: all changes up to that place are in the copy. */
+	/** Records that all changes before this position are in the mirror. Called by the follower. */
 	copiedUpTo(place: number): void {
 		Atomics.store(this.#words, TAKEN, place);
 	}
 
+	/** The position of the next entry; wraps at 32 bits. */
 	get head(): number {
 		return Atomics.load(this.#words, HEAD);
 	}
 
-	/** Follower: resolves when the head is no longer at that place. Does not keep the process alive. */
+	/** Resolves when the head moves past this position. Does not keep the process alive. */
 	async beyond(place: number): Promise<void> {
 		await Atomics.waitAsync(this.#words, HEAD, place).value;
 	}
 
 	/**
-	 * The entries from a place on, up to the first one that is still being written.
-	 * @returns the changes and the next place; undefined when entries were overwritten before they were read
+	 * Reads the entries from a position up to the first one that is still being written.
+	 * @returns The changes and the next position; undefined if unread entries were overwritten.
 	 */
 	takeFrom(from: number): {readonly changes: readonly ChangedFile[]; readonly next: number} | undefined {
 		const count = (this.head - from) | 0;
@@ -118,14 +130,17 @@ export class ChangedRing {
 				isRenamed: this.#bytes[at + RENAMED] === 1,
 				isMade: this.#bytes[at + MADE] === 1,
 			};
-			// Overwritten by a later entry, perhaps while it was read.
+			// A later entry has overwritten this one, possibly during the read.
 			if (this.#aheadOf(place, at) !== 1) return undefined;
 			changes.push(change);
 		}
 		return {changes, next: (from + count) | 0};
 	}
 
-	/** 1: the entry of that place is complete; less: it is not written yet; more: a later one has overwritten it. */
+	/**
+	 * Returns 1 if the entry at this position is complete, less if it is not written yet, and more if it was
+	 * overwritten.
+	 */
 	#aheadOf(place: number, at: number): number {
 		return (Atomics.load(this.#words, at / 4) - place) | 0;
 	}

@@ -1,6 +1,6 @@
 /**
- * The follower keeps the copy up to date with one mount after the other: it takes over reported changes at once, and finds all others by
- * looks at the whole tree. It runs on the main thread. A call that hangs in a lost mount holds a thread of libuv's pool, and nothing else.
+ * Keeps the mirror in sync with the current mount. Reported changes are applied at once, and periodic full scans find
+ * the rest. Runs on the main thread; a call that hangs in a lost mount only occupies a thread of libuv's pool.
  */
 import {setTimeout as delay} from 'node:timers/promises';
 import {LRUCache} from 'lru-cache';
@@ -15,27 +15,33 @@ import {openRoot} from './source.ts';
 import {CopyStore} from './store.ts';
 import {takeOver} from './apply-changes.ts';
 
-/** A change is on the disk after this time at the latest, and so survives a power failure. */
+/** Changes are synced to disk after at most this delay. */
 const DURABLE_AFTER_MS = 2000;
-/** A tree that changes during this many passes is left as it is: each file is complete, but not all are as of one moment. */
+/** A full scan gives up on a consistent snapshot after this many passes. Each file is still complete. */
 const PASSES_MAX = 3;
-/** How often the time of the last look is written to the disk while nothing changes. After a restart, the copy may seem older by this. */
+/**
+ * How often the time of the last scan is persisted while nothing changes. After a restart, the mirror can appear this
+ * much older.
+ */
 const TIME_WRITTEN_EVERY_MS = 600_000;
-/** A change of the server set takes less. */
+/** Longer than a change of the server set takes. */
 const GOES_ON_WITHIN_MS = 30_000;
-/** Directories, and files with several names or none, whose paths are remembered. For a further one more is read from the mount. */
+/**
+ * Size of the path cache for directories and for files with several links or none. A miss costs extra reads from the
+ * mount.
+ */
 const KNOWN_MAX = 8192;
 
 export interface CopyFollowerOptions {
-	/** Where the copy is kept: made 0700. */
+	/** The mirror's directory; created with mode 0700. */
 	readonly directory: string;
 	readonly limitBytes: number;
-	/** How often the whole tree is looked at, at most, to find unreported changes. */
+	/** Minimum interval between the full scans that find unreported changes. */
 	readonly lookEveryMs: number;
-	/** The ring in which the serving threads report changes. */
+	/** The buffer of the `DirtyQueue` in which the serving threads report changes. */
 	readonly ring: SharedArrayBuffer;
 	readonly isHealed: ScanOptions['isHealed'];
-	/** Called with a sentence for the log when the copy can't be written. */
+	/** Called with a log message if the mirror cannot be written. */
 	readonly onProblem: (problem: string) => void;
 }
 
@@ -46,12 +52,13 @@ interface FollowedMount {
 }
 
 /**
- * Whether the next mount can be followed without a look at the whole tree. In a large cluster looks are rare, so an old one may not be
- * overdue. Pure; times in ms since 1970.
+ * Whether the next mount can be followed without a full scan. In a large cluster scans are rare, so an old one may not
+ * be overdue yet. All times are in ms since the epoch.
  */
 export const goesOn = (checkedMs: number, lookDueMs: number, nowMs: number): boolean =>
 	nowMs <= Math.max(checkedMs + GOES_ON_WITHIN_MS, lookDueMs);
 
+/** Runs the loop that updates the mirror, and tracks how complete and recent the mirror is. */
 export class CopyFollower {
 	readonly #o: CopyFollowerOptions;
 	readonly #store: CopyStore;
@@ -60,39 +67,44 @@ export class CopyFollower {
 	readonly #known = new LRUCache<bigint, readonly string[]>({max: KNOWN_MAX});
 	#mount: FollowedMount | undefined;
 	#facts: CopyFacts | undefined;
-	/** The facts that are on the disk. */
+	/** The metadata last persisted. */
 	#written: CopyFacts | undefined;
 	#syncTimer: NodeJS.Timeout | undefined;
-	/** Whether a look has checked all contents since the start. */
+	/** Whether a scan has verified all contents since startup. */
 	#isVerified = false;
-	/** The place in the ring up to which reports were handled, and that up to which all are in the copy. */
+	/** Queue positions: up to `#consumed` all entries were processed, and up to `#applied` all are in the mirror. */
 	#seen: number;
 	#taken: number | undefined;
-	/** Whether a handled change is missing in the copy, and how often one was. Only a look at the whole tree brings it. */
+	/**
+	 * Whether a processed change is missing from the mirror, which only a full scan fixes, and how often that happened.
+	 */
 	#isBehind = true;
 	#misses = 0;
-	/** Whether a change was reported, since the last pass began, that is not where the report says. */
+	/** Whether a change reported since the start of the last pass was not found at its path. */
 	#isSought = false;
-	/** Whether the tree was too large when it was last measured. Only a look finds out that it no longer is. */
+	/** Whether the tree exceeded the limit when last measured. Only a full scan clears this. */
 	#isTooLarge = false;
-	/** Places in the ring: after the last change by users of this node, and after the last one by others. */
+	/** Queue positions after the last local change and after the last remote change. */
 	#ownUpTo = 0;
 	#othersUpTo = 0;
-	/** Ends the wait for a report. */
+	/** Interrupts `#waitForChange`. */
 	#wake = (): void => undefined;
 	#isListening = false;
-	/** Why the copy is not renewed, in words. */
+	/** Why the mirror is not being updated, as a message for the admin. */
 	problem: string | undefined;
-	/** Files that the last look could not read. */
+	/** The number of files that the last full scan could not read. */
 	unreadable = 0;
 	cluster: ClusterPace = {nodes: 0, slowdown: 1};
-	/** While the overlay reads the copy, it does not change: the kernel would cut a new content at the length of the old one. */
+	/**
+	 * The mirror is frozen while the overlay serves it, because the kernel would truncate new content to the cached
+	 * size.
+	 */
 	isServed = false;
 
 	constructor(options: CopyFollowerOptions) {
 		this.#o = options;
 		this.#store = new CopyStore(options.directory, () => {
-			// Not only at the end of a scan: it may take minutes, or hang with the mount.
+			// Do not wait for the end of the scan, which can take minutes or hang with the mount.
 			if (this.#mount !== undefined) this.#update(this.#mount, {updatedMs: Date.now(), quiet: false});
 		});
 		this.#ring = new ChangedRing(options.ring);
@@ -103,7 +115,7 @@ export class CopyFollower {
 		this.#store.bytes = this.#facts?.bytes ?? 0;
 	}
 
-	/** The facts of the copy, if it is of that filesystem. */
+	/** Returns the mirror's metadata if it mirrors this filesystem. */
 	copyOf(filesystem: string): CopyFacts | undefined {
 		return this.#facts?.filesystem === filesystem ? this.#facts : undefined;
 	}
@@ -113,26 +125,26 @@ export class CopyFollower {
 		return Math.round(this.#pace.lookMs);
 	}
 
-	/** Whether the copy has all changes by users of this node. */
+	/** Whether the mirror includes all changes made on this node. */
 	get isComplete(): boolean {
 		const {head} = this.#ring;
 		const taken = this.#taken;
 		return taken !== undefined && ((taken - (head === this.#othersUpTo ? this.#ownUpTo : head)) | 0) >= 0;
 	}
 
-	/** Reports changes by users of other nodes; the arguments of `ChangedRing.noteName` for each. */
+	/** Queues changes made on other nodes. Each element holds the arguments of `DirtyQueue.noteName`. */
 	changedElsewhere(changes: ReadonlyArray<Readonly<Parameters<ChangedRing['noteName']>>>): void {
 		const before = this.#ring.head;
 		if (before !== this.#othersUpTo) this.#ownUpTo = before;
 		for (const change of changes) this.#ring.noteName(...change);
 		this.#othersUpTo = this.#ring.head;
-		// The serving threads have reported something in between.
+		// The serving threads queued a local change in between.
 		if (this.#othersUpTo !== ((before + changes.length) | 0)) this.#ownUpTo = this.#othersUpTo;
 	}
 
 	/**
-	 * Follows this mount from now on, and no other. It goes on where it was if it can: otherwise each node would look at the whole tree just
-	 * while the server set is changed.
+	 * Switches to following this mount. Resumes without a full scan if possible, since otherwise every node would scan
+	 * the whole tree during a change of the server set.
 	 */
 	follow(root: MountedRoot, filesystem: string): void {
 		const copy = this.copyOf(filesystem);
@@ -146,7 +158,7 @@ export class CopyFollower {
 		void this.#run(this.#mount);
 	}
 
-	/** Stops following, and syncs the copy. A call that hangs in the mount is left behind. */
+	/** Stops following and syncs the mirror. A call that hangs in the mount is abandoned. */
 	async stop(): Promise<void> {
 		this.#mount = undefined;
 		this.#wake();
@@ -163,7 +175,7 @@ export class CopyFollower {
 			if (!pace.isLookDue) await delay(pace.gatheredMs() - performance.now(), undefined, {ref: false});
 			const start = performance.now();
 			try {
-				// Checked after the rest: while changes go on, a due look would otherwise never happen.
+				// Check again after the delay; otherwise continuous changes would starve the full scan.
 				await (pace.isLookDue ? this.#lookAtAll(mount) : this.#lookAtReported(mount));
 			} catch (error) {
 				if (this.#mount === mount) this.#failed(error, start);
@@ -172,7 +184,7 @@ export class CopyFollower {
 	}
 
 	async #untilReport(limitMs: number): Promise<void> {
-		// One wait in the ring at a time: it can't be called off.
+		// An Atomics wait cannot be cancelled, so start only one at a time.
 		if (!this.#isListening)
 			void this.#ring.beyond(this.#seen).then(() => {
 				this.#isListening = false;
@@ -189,30 +201,34 @@ export class CopyFollower {
 
 	#failed(error: unknown, startMs: number): void {
 		this.#pace.rest(startMs);
-		if (error instanceof ScanEnd && error.why === 'too large') {
+		if (error instanceof ScanEnd && error.reason === 'too large') {
 			this.problem = error.message;
-			// A tree that was too large would be too large again. After any other failure, the changes are still to be taken over.
+			// Skip these changes, since a retry would exceed the limit again. After other failures they stay queued.
 			this.#handled(this.#ring.head, false);
-			// Otherwise changes that go on would put the look off for ever.
+			// Otherwise continuous changes would postpone the full scan indefinitely.
 			if (!this.#isTooLarge || this.#pace.isLookDue) this.#pace.tooLarge(startMs);
 			this.#isTooLarge = true;
 			return;
 		}
 		this.#pace.failed();
-		// The loop watches the mount, and reports its loss.
+		// The control loop reports a lost mount.
 		if (!(error instanceof ScanEnd)) this.#notWritten(error);
 	}
 
 	#notWritten(error: unknown): void {
-		// Without the file's name, which is another one at each try.
+		// Omit the file name, which differs on every attempt.
 		const {code, message} = error as NodeJS.ErrnoException;
-		const why = code === 'EOPNOTSUPP' ? 'its filesystem has no extended attributes' : (code ?? message);
-		const problem = `${this.#o.directory} can't be written: ${why}`;
-		if (problem !== this.problem) this.#o.onProblem(`the copy is not followed: ${problem}`);
+		const why =
+			code === 'EOPNOTSUPP' ? 'its filesystem does not support extended attributes' : (code ?? message);
+		const problem = `cannot write to ${this.#o.directory}: ${why}`;
+		if (problem !== this.problem) this.#o.onProblem(`the mirror is not being updated: ${problem}`);
 		this.problem = problem;
 	}
 
-	/** The reports up to that place were handled. @param areCopied whether all of them are in the copy */
+	/**
+	 * Advances the consumed position.
+	 * @param areApplied Whether all consumed changes are in the mirror.
+	 */
 	#handled(upTo: number, areCopied: boolean): void {
 		this.#seen = upTo;
 		if (!areCopied) {
@@ -221,18 +237,21 @@ export class CopyFollower {
 		}
 		if (this.#isBehind) return;
 		this.#taken = upTo;
-		// A look ends also when it could not read some names, and one of them may be new.
+		// A scan also completes if some names were unreadable, and one of those may be new.
 		if (this.unreadable === 0) this.#ring.copiedUpTo(upTo);
 	}
 
-	/** Runs a scan of the mount. What it has changed counts, however it ends. @throws as `Scan`, also if another mount is followed by then */
+	/**
+	 * Runs a scan of the mount. Its changes are recorded even if it fails.
+	 * @throws As `Scan`, including when the followed mount has changed meanwhile.
+	 */
 	async #scan<T>(
 		mount: FollowedMount,
 		use: (scan: Scan) => Promise<T>,
 		more: Pick<ScanOptions, 'between' | 'verifies' | 'isTooLarge'> = {},
 	): Promise<T> {
 		const mayGoOn = (): boolean => this.#mount === mount && !this.isServed;
-		if (!mayGoOn()) throw new ScanEnd('stopped', 'the copy is read, or follows another mount');
+		if (!mayGoOn()) throw new ScanEnd('stopped', 'the mirror is being served or follows another mount');
 		const root = await openRoot(mount.root);
 		if (root < 0) throw new ScanEnd('lost', `${mount.root.path}: ${errnoName(root)}`);
 		const {limitBytes, isHealed} = this.#o;
@@ -281,39 +300,39 @@ export class CopyFollower {
 		}
 	}
 
-	/** Repeats the pass while something changes, so that the copy is as of one moment. */
+	/** Runs a full scan. Repeats the pass while files change, so that the mirror is a consistent snapshot. */
 	async #lookAtAll(mount: FollowedMount): Promise<void> {
 		const startMs = performance.now();
 		await this.#store.prepare();
-		// Somebody may have removed it.
+		// The mirror may have been deleted externally.
 		if (factsIn(this.#o.directory) === undefined) this.#facts = undefined;
 		for (let passes = 1, isQuiet = false; !isQuiet && passes <= PASSES_MAX; passes++) {
 			const [from, misses] = [this.#ring.head, this.#misses];
 			this.#isSought = false;
 			isQuiet = await this.#pass(mount);
-			// Only now: a single file may have fitted while the whole tree was too large.
+			// Clear this only now: a single file can fit although the whole tree is too large.
 			this.problem = undefined;
 			this.#isTooLarge = false;
 			this.#isBehind &&= misses !== this.#misses;
-			// The pass has seen all that was reported before it.
+			// The pass covered everything reported before it started.
 			this.#handled(((from - this.#seen) | 0) > 0 ? from : this.#seen, true);
 		}
 		this.#pace.looked(this.cluster, startMs);
 		this.#seek();
 	}
 
-	/** A look at the whole tree finds a change whose place is not known, unless that look is known to fail. */
+	/** Schedules a full scan to find a change whose path is unknown, unless that scan is bound to fail. */
 	#seek(): void {
 		if (this.#isSought && this.problem === undefined) this.#pace.soon();
 	}
 
-	/** One pass over the whole tree. @returns whether it found no change */
+	/** Runs one pass over the whole tree. Returns true if it found no change. */
 	async #pass(mount: FollowedMount): Promise<boolean> {
 		const {filesystem} = mount;
 		const [checkedMs, startMs] = [Date.now(), performance.now()];
 		const before = this.copyOf(filesystem);
 		const first = {filesystem, checkedMs, updatedMs: checkedMs, quiet: false};
-		// A pass may take long. Changes reported meanwhile don't wait for its end.
+		// A pass can take long, so reported changes are applied in between.
 		const between = async (): Promise<void> => {
 			if (this.#ring.head !== this.#seen && !this.#pace.isResting) await this.#lookAtReported(mount);
 		};
@@ -326,7 +345,7 @@ export class CopyFollower {
 			{between, verifies: !this.#isVerified},
 		);
 		const {files, bytes, changes, unreadable} = scan;
-		// A process that was killed may have written other counts than its files have.
+		// A killed process may have persisted counts that do not match the files.
 		if (before === undefined || (this.#facts === before && unreadable === 0))
 			Object.assign(this.#store, {files, bytes});
 		if (before === undefined) this.#facts = this.#written = {...first, files, bytes};
@@ -343,7 +362,7 @@ export class CopyFollower {
 		const next = reported?.next ?? this.#ring.head;
 		const later = () => this.#ring.takeFrom(next)?.changes ?? [];
 		const hasOwn = !this.isComplete;
-		// During a look the tree may fit again.
+		// During a full scan the tree may fit again.
 		const isTooLarge = this.#isTooLarge && !this.#pace.isLookDue;
 		let [isFound, isRead] = [false, false];
 		if (reported !== undefined)
@@ -351,7 +370,7 @@ export class CopyFollower {
 				mount,
 				async scan => {
 					isFound = await takeOver(scan, this.#known, reported.changes, later, hasOwn);
-					isRead = isFound && scan.unreadable + scan.unsettled === 0;
+					isRead = isFound && scan.unreadable + scan.unstable === 0;
 				},
 				{isTooLarge},
 			);

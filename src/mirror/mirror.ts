@@ -1,4 +1,4 @@
-/** The verified copy as the rest of hekafsd uses it: kept up to date through the mount in use, and served when the loop says so. */
+/** The mirror's facade: follows the current mount, and serves reads when the control loop requests it. */
 import {type JournalRecord} from '../journal/format.ts';
 import {type NodeState} from '../membership/node-state.ts';
 import {type StatusReport} from '../membership/report.ts';
@@ -7,32 +7,32 @@ import {type MountedRoot} from '../posix/mount.ts';
 import {CopyFollower, type CopyFollowerOptions} from './follower.ts';
 import {type CopyFacts} from './record.ts';
 
-/** Clocks of nodes may be 30 s apart. */
+/** Allows for node clocks that are 30 s apart. */
 const RECENT_MS = 60_000;
 /**
- * How often the whole tree is compared. Journals report the changes in between; each comparison asks all servers for all directories, which
- * was half of their work in a cluster at rest.
+ * How often the whole tree is scanned; journals report the changes in between. A scan lists every directory on every
+ * server, which made up half the load of an idle cluster.
  */
 const LOOK_EVERY_MS = 10_000;
 
-/** The state of this node's verified copy. */
+/** The state of this node's mirror, as seen by the control loop. */
 export interface CopiesSeen {
-	/** Undefined: there is none of this filesystem. */
+	/** Undefined if there is no mirror of this filesystem. */
 	readonly copy: {readonly checkedMs: number} | undefined;
-	/** Why the copy is not renewed. */
+	/** Why the mirror is not being updated. */
 	readonly problem: string | undefined;
-	/** Whether the copy has all changes that users of this node have made. */
+	/** Whether the mirror includes all changes made on this node. */
 	readonly complete: boolean;
 }
 
-/** Described in src/overlay/overlay.ts. */
+/** The subset of the overlay that the mirror uses; see src/overlay/overlay.ts. */
 interface CopyOverlay {
 	readonly changed: SharedArrayBuffer;
 	serveCopy(): boolean;
 	serveMount(): void;
 }
 
-/** Described in src/heal/controller-state.ts. */
+/** The subset of the controller state that the mirror uses; see src/heal/controller-state.ts. */
 interface ClusterNode {
 	readonly state: NodeState | undefined;
 	readonly current:
@@ -40,8 +40,12 @@ interface ClusterNode {
 	paceOf(everyMs: number): number;
 }
 
-export type KeptCopiesOptions = Omit<CopyFollowerOptions, 'lookEveryMs' | 'ring'>;
+export type KeptCopiesOptions = Pick<
+	CopyFollowerOptions,
+	'directory' | 'limitBytes' | 'isHealed' | 'onProblem'
+>;
 
+/** This node's verified, read-only mirror of the filesystem, which serves reads without quorum (ADR-0025). */
 export class KeptCopies {
 	readonly #follower: CopyFollower;
 	readonly #overlay: CopyOverlay;
@@ -54,6 +58,7 @@ export class KeptCopies {
 		this.#node = node;
 	}
 
+	/** Returns the state on which the control loop bases its choice between mount and mirror. */
 	seen(): CopiesSeen {
 		const copy = this.#facts();
 		return {
@@ -63,10 +68,12 @@ export class KeptCopies {
 		};
 	}
 
+	/** Serves reads from the mirror, if there is one, and freezes it. */
 	serve(): void {
 		if (this.#facts() !== undefined) this.#follower.isServed = this.#overlay.serveCopy();
 	}
 
+	/** Serves reads from the mount again and unfreezes the mirror. Idempotent. */
 	serveMount(): void {
 		if (!this.#follower.isServed) return;
 		this.#overlay.serveMount();
@@ -74,8 +81,8 @@ export class KeptCopies {
 	}
 
 	/**
-	 * Takes over at once what other nodes' journals report.
-	 * @param areNew false for those that are read after the start: the first look at the tree covers all but the most recent
+	 * Queues the changes from another node's journal.
+	 * @param areNew False for records replayed at startup. The first scan covers all but the most recent of those.
 	 */
 	learn(records: readonly JournalRecord[], areNew: boolean): void {
 		const sinceMs = areNew ? 0 : Date.now() - RECENT_MS;
@@ -89,12 +96,15 @@ export class KeptCopies {
 		this.#follower.changedElsewhere(changes);
 	}
 
-	/** Records of another node are missing: the whole tree is looked at. */
+	/** Requests a full scan, because another node's journal has a gap. */
 	missed(): void {
 		this.#follower.changedElsewhere([[null]]);
 	}
 
-	/** Called after each turn of the loop. Follows the generation in use once it is agreed on. @param nodes of the cluster */
+	/**
+	 * Starts following the current generation once it is verified. Called after each tick of the control loop.
+	 * @param nodes Number of nodes in the cluster.
+	 */
 	turn(agreed: boolean, nodes: number): void {
 		this.#follower.cluster = {nodes, slowdown: this.#node().paceOf(1)};
 		const {current, state} = this.#node();
@@ -104,6 +114,7 @@ export class KeptCopies {
 		this.#follower.follow(current, state.filesystemId);
 	}
 
+	/** Returns the mirror's section of the status report. */
 	report(nowMs = Date.now()): StatusReport['copy'] {
 		const {problem, unreadable, lookMs} = this.#follower;
 		const copy = this.#facts();
@@ -122,6 +133,7 @@ export class KeptCopies {
 		};
 	}
 
+	/** Stops following and syncs the mirror to disk. */
 	async stop(): Promise<void> {
 		await this.#follower.stop();
 	}

@@ -1,4 +1,4 @@
-/** Reads the copy on this node's disk (src/mirror/store.ts), and checks what it reads. Errors are negative errnos; EIO: damaged. */
+/** Reads and verifies the mirror on disk (src/mirror/store.ts). Errors are negative errnos; -EIO means corruption. */
 import {crc32} from 'node:zlib';
 import {
 	type CopyFacts,
@@ -19,40 +19,42 @@ import {fgetxattr, lgetxattr, XATTR_SIZE_MAX} from '../posix/xattr.ts';
 
 const {EIO, ENAMETOOLONG, ENOENT} = ERRNO;
 const SEEK_SET = 0;
-/** Some hundred names: the kernel asks for about as many at a time. */
+/** About a hundred names, roughly what the kernel requests at a time. */
 const LIST_BYTES = 4096;
-/** How many names are searched for a renamed file: a client waits for it. */
+/** Limits the search for a renamed file, since a client is waiting. */
 const SEARCHED_MAX = 6000;
 const CHECKED_MAX = 256;
 
-/** A file or directory of the copy. Whoever opens it closes its descriptor. */
+/** An open file or directory of the mirror. The caller must close `fd`. */
 export interface CopiedFile extends FileRecord {
 	readonly fd: number;
 }
 
-/** For one thread. */
+/** Read access to the mirror. Each thread needs its own instance. */
 export class CopyView {
 	readonly #directory: string | undefined;
 	readonly #scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
-	/** The checksums of files whose content was checked at their beginning, by inode number. */
+	/** Checksums of the files that were verified when read from offset 0, by inode number. */
 	readonly #checked = new Map<bigint, number>();
 
-	/** @param directory where the copy is kept; undefined: there is none */
+	/** @param directory The mirror's directory; undefined if there is no mirror. */
 	constructor(directory: string | undefined) {
 		this.#directory = directory;
 	}
 
+	/** Reads the mirror's metadata; undefined if there is no mirror or it is corrupt. */
 	facts(): CopyFacts | undefined {
 		return this.#directory === undefined ? undefined : factsIn(this.#directory);
 	}
 
+	/** Opens the root directory. Returns -EIO if the mirror is missing or corrupt. */
 	root(): CopiedFile | number {
 		const root =
 			this.#directory === undefined ? -EIO : this.#open(AT_FDCWD, cstring(`${this.#directory}/${TREE}`));
 		return root === -ENOENT ? -EIO : root;
 	}
 
-	/** @returns a `struct statx`; undefined when there is no copy */
+	/** Returns the root's `struct statx`, or undefined if there is no mirror. */
 	rootAttributes(): Buffer | undefined {
 		const root = this.root();
 		if (typeof root === 'number') return undefined;
@@ -60,17 +62,22 @@ export class CopyView {
 		return Buffer.concat([root.statx], STATX_SIZE);
 	}
 
+	/** Opens a name in a directory. Returns -ENOENT if it is missing, and -EIO for any other failure. */
 	open(directory: CopiedFile, name: Buffer): CopiedFile | number {
 		return this.#open(directory.fd, cstring(name));
 	}
 
+	/** Reads a name's record without opening the file. Returns -ENOENT, -ENAMETOOLONG or -EIO on failure. */
 	recordAt({fd}: CopiedFile, name: Buffer): FileRecord | number {
 		const path = cstring(Buffer.concat([Buffer.from(`/proc/self/fd/${fd}/`), name]));
 		const size = lgetxattr(path, RECORD, this.#scratch);
 		return size === -ENOENT || size === -ENAMETOOLONG ? size : this.#decoded(size);
 	}
 
-	/** Opens the first file of a directory whose attributes are wanted. @returns undefined when there is none among SEARCHED_MAX */
+	/**
+	 * Opens the first file in a directory whose attributes match. Returns undefined if none of the first SEARCHED_MAX
+	 * does.
+	 */
 	find(directory: CopiedFile, isWanted: (statx: Buffer) => boolean): CopiedFile | number | undefined {
 		let found: CopiedFile | number | undefined;
 		let searched = 0;
@@ -83,9 +90,10 @@ export class CopyView {
 	}
 
 	/**
-	 * Lists a directory from a position on, `.` and `..` included.
-	 * @param take gets each name and the position behind it; returns whether to go on
-	 * @returns 0 or a negative errno
+	 * Lists a directory, including `.` and `..`.
+	 * @param from A position passed to `onEntry` earlier, or 0n.
+	 * @param onEntry Receives each name and the position after it; returns whether to continue.
+	 * @returns 0 or a negative errno.
 	 */
 	list({fd}: CopiedFile, from: bigint, take: (name: Buffer, next: bigint) => boolean): number {
 		const position = lseek(fd, from, SEEK_SET);
@@ -102,7 +110,10 @@ export class CopyView {
 		}
 	}
 
-	/** Reads content, or the target of a symbolic link. The whole file is checked before its beginning is read. @returns bytes read */
+	/**
+	 * Reads file content or a symbolic link's target. A read at offset 0 verifies the whole file first.
+	 * @returns The number of bytes read; -EIO on a checksum mismatch; any other negative errno from pread(2).
+	 */
 	read(file: CopiedFile, offset: bigint, into: Buffer): number {
 		const ino = inoOf(file.statx);
 		if (offset === 0n || this.#checked.get(ino) !== file.crc) {
@@ -132,7 +143,7 @@ export class CopyView {
 		return record;
 	}
 
-	/** @param size result of the call that has read a record into the scratch buffer */
+	/** @param size Result of the getxattr call that read a record into the scratch buffer. */
 	#decoded(size: number): FileRecord | number {
 		return decodeFileRecord(this.#scratch.subarray(0, Math.max(0, size))) ?? -EIO;
 	}

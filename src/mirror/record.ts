@@ -1,33 +1,37 @@
 /**
- * The record of a copied file: what the mount said of it, and the checksum of its content. It lies in an extended attribute of the file in
- * the copy, whose own inode number, owner, mode and times say nothing. The root has the facts of the whole copy in a second one.
+ * The record of a mirrored file: its attributes in the mount and the checksum of its content. The record is stored in
+ * an xattr of the mirror's file, whose own inode number, owner, mode and times are meaningless. A second xattr on the
+ * root holds the metadata of the whole mirror.
  */
 import {crc32} from 'node:zlib';
 import {cstring} from '../posix/libc.ts';
 import {STATX} from '../posix/statx.ts';
 import {getxattr, type Xattr} from '../posix/xattr.ts';
 
-/** Only root may use `trusted.`, and tmpfs has no other namespace before Linux 6.6. */
+/** Only root may use `trusted.`, but tmpfs supports no other namespace before Linux 6.6. */
 const NAMESPACE = process.getuid?.() === 0 ? 'trusted' : 'user';
 export const RECORD = cstring(`${NAMESPACE}.hekafs.file`);
 export const FACTS = cstring(`${NAMESPACE}.hekafs.copy`);
-/** The name of the copy's root in its directory. */
+/** The name of the tree's root within the mirror's directory. */
 export const TREE = 'tree';
 
-/** The part of a `struct statx` that says something; the rest is spare. */
+/** The used part of a `struct statx`; the rest is padding. */
 const STATX_BYTES = 144;
 
 const S_IFMT = 0o170000;
 export const TYPE = {directory: 0o040000, regular: 0o100000, symlink: 0o120000} as const;
 
+/** Returns the inode number from a `struct statx`. */
 export const inoOf = (statx: Buffer): bigint => statx.readBigUInt64LE(STATX.ino);
+/** Returns the S_IFMT bits from a `struct statx`; compare them with `TYPE`. */
 export const typeOf = (statx: Buffer): number => statx.readUInt16LE(STATX.mode) & S_IFMT;
+/** Returns the size in bytes from a `struct statx`. */
 export const sizeOf = (statx: Buffer): number => Number(statx.readBigUInt64LE(STATX.size));
-/** How many names a file has; a directory has one. */
+/** Returns the number of names that a file has: its link count, or 1 for a directory. */
 export const linksOf = (statx: Buffer): number =>
 	typeOf(statx) === TYPE.directory ? 1 : statx.readUInt32LE(STATX.nlink);
 
-/** A copy of attributes without what belongs to one mount or to one look. */
+/** Copies a `struct statx` and clears the fields that depend on the mount or on the individual call. */
 export const keepAttributes = (statx: Buffer): Buffer => {
 	const kept = Buffer.from(statx.subarray(0, STATX_BYTES));
 	kept.writeUInt32LE(0x7ff, STATX.mask);
@@ -37,30 +41,30 @@ export const keepAttributes = (statx: Buffer): Buffer => {
 };
 
 /**
- * Whether two results of `keepAttributes` show the same version of the same file: everything but the access time. A change of content or of
- * extended attributes moves the ctime, which no user can set.
+ * Whether two normalized `struct statx` describe the same version of the same file, ignoring the access time. Any
+ * change to content or xattrs updates the ctime, which users cannot set.
  */
 export const sameStamp = (a: Buffer, b: Buffer): boolean =>
 	a.compare(b, STATX.nlink, STATX.blocks, STATX.nlink, STATX.blocks) === 0 &&
 	a.compare(b, STATX.ctimeSec, STATX_BYTES, STATX.ctimeSec, STATX_BYTES) === 0;
 
 export interface FileRecord {
-	/** Of `keepAttributes`. */
+	/** As returned by `normalizeStatx`. */
 	readonly statx: Buffer;
 	/** CRC-32 of a file's content or a link's target; 0 for other types. */
 	readonly crc: number;
-	/** Undefined: they are more than the copy's filesystem takes. */
+	/** Undefined if they did not fit into the mirror's filesystem. */
 	readonly xattrs: readonly Xattr[] | undefined;
 }
 
-/** Puts a CRC-32 of the bytes before them. */
+/** Concatenates the parts and prepends their CRC-32. */
 const sealed = (...parts: readonly Buffer[]): Buffer => {
 	const bytes = Buffer.concat([Buffer.alloc(4), ...parts]);
 	bytes.writeUInt32LE(crc32(bytes.subarray(4)));
 	return bytes;
 };
 
-/** @returns the bytes behind the checksum, in memory of their own; undefined when they are damaged */
+/** Verifies and strips the CRC-32. Returns a new buffer, or undefined on a mismatch. */
 const unsealed = (bytes: Buffer): Buffer | undefined =>
 	bytes.length > 4 && bytes.readUInt32LE() === crc32(bytes.subarray(4))
 		? Buffer.from(bytes.subarray(4))
@@ -74,7 +78,7 @@ const word = (value: number): Buffer => {
 
 const LEFT_OUT = 0xffff_ffff;
 
-/** Attributes, checksum, the number of extended attributes, and each one's name and value behind their lengths. */
+/** Encodes attributes, content checksum, xattr count, and each xattr's length-prefixed name and value. */
 export const encodeFileRecord = ({statx, crc, xattrs}: FileRecord): Buffer =>
 	sealed(
 		statx,
@@ -83,7 +87,7 @@ export const encodeFileRecord = ({statx, crc, xattrs}: FileRecord): Buffer =>
 		...(xattrs ?? []).flatMap(({name, value}) => [word(name.length), name, word(value.length), value]),
 	);
 
-/** @returns undefined when the bytes are damaged */
+/** Decodes a record. Returns undefined if it is corrupt. */
 export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 	const bytes = unsealed(stored);
 	if (bytes === undefined) return undefined;
@@ -103,25 +107,26 @@ export const decodeFileRecord = (stored: Buffer): FileRecord | undefined => {
 };
 
 export interface CopyFacts {
-	/** The filesystem's id: inode numbers of another one mean other files. */
+	/** The filesystem ID. Inode numbers are only meaningful within one filesystem. */
 	readonly filesystem: string;
-	/** When the last look at the whole tree began, and when the copy was last changed; ms since 1970. */
+	/** When the last full scan started, and when the mirror last changed; in ms since the epoch. */
 	readonly checkedMs: number;
 	readonly updatedMs: number;
-	/** Whether that look found no change, and none was taken over since: then all files are as of one moment. */
+	/** Whether the mirror is a consistent snapshot: that scan found no change, and none was applied since. */
 	readonly quiet: boolean;
-	/** Names, the root included, and the bytes of their contents. */
+	/** The number of names, including the root, and the total size of their contents. */
 	readonly files: number;
 	readonly bytes: number;
 }
 
-/** Always as long, so that facts that once had room beside the root's record always have. */
+/** A fixed size, so that metadata that once fitted next to the root's record always fits. */
 const FACTS_BYTES = 256;
 
+/** Encodes the metadata as padded JSON with a checksum. */
 export const encodeFacts = (facts: CopyFacts): Buffer =>
 	sealed(Buffer.from(JSON.stringify(facts).padEnd(FACTS_BYTES)));
 
-/** Reads the facts of the copy in that directory. @returns undefined when there is none, or they are damaged */
+/** Reads the metadata of the mirror in a directory. Returns undefined if it is missing or corrupt. */
 export const factsIn = (directory: string): CopyFacts | undefined => {
 	const into = Buffer.alloc(2 * FACTS_BYTES);
 	const size = getxattr(cstring(`${directory}/${TREE}`), FACTS, into);

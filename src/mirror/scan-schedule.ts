@@ -1,110 +1,123 @@
-/** When the follower looks at the mount. */
+/** Decides when the follower scans the mount. */
 
-/** A program usually makes several changes at once; this waits for the rest of them. */
+/** Debounce delay, since a client usually makes several changes in a row. */
 const GATHER_MS = 20;
 /**
- * While changes go on, following takes at most one part in REST_SHARE of the time, since it reads from the servers that users need. No rest
- * is longer than REST_MAX_MS: if the quorum is lost, changes since the begin of the rest are not in the copy.
+ * Under continuous changes, the follower is active for at most 1/UPDATE_SHARE of the time, because it competes with
+ * users for the servers. The pause is capped at COOLDOWN_MAX_MS: if quorum is lost, changes made during it are missing
+ * from the mirror.
  */
 const REST_SHARE = 10;
 const REST_MAX_MS = 500;
-/**
- * Looks at the whole tree take at most one part in LOOK_SHARE of the time, those of a tree that is too large one part in TOO_LARGE_SHARE.
- */
+/** Full scans take at most 1/SCAN_SHARE of the time, or 1/TOO_LARGE_SHARE if the tree exceeds the limit. */
 const LOOK_SHARE = 10;
 const TOO_LARGE_SHARE = 50;
-/** All nodes ask the same bricks: together their looks take at most this many parts in as many as there are nodes. */
+/** All nodes scan the same bricks. Together their scans take at most CLUSTER_PARTS / nodes of the time. */
 const CLUSTER_PARTS = 2;
-/** However large the tree and the cluster are, and however slow the last pass was. */
+/** Upper bound for the scan interval, regardless of tree size, cluster size and the speed of the last pass. */
 const LOOK_REST_MAX_MS = 3_600_000;
 const PASSES_KEPT = 3;
-/** The rest after a look that has failed. */
+/** Delay after a failed scan. */
 const RETRY_MS = 1000;
-/** The rest after a reported change that could not be read: a mount that loses one of several servers may refuse for a moment only. */
+/**
+ * Delay after a reported change could not be read. A mount that loses one of several servers may fail only briefly.
+ */
 const RETRY_TOLD_MS = 250;
 
 export interface ClusterPace {
-	/** How many nodes the cluster has; 0: unknown. */
+	/** Number of nodes in the cluster; 0 if unknown. */
 	readonly nodes: number;
-	/** By which factor this node stretches the rests of its background work. */
+	/** The factor by which this node stretches the intervals of its background work. */
 	readonly slowdown: number;
 }
 
-/** When the rest after work that began at that time and ends now is over. */
+/** Returns when the cooldown ends for work that started at `startMs` and has just finished. */
 const endOfRestMs = (startMs: number): number => {
 	const now = performance.now();
 	return now + Math.min(REST_MAX_MS, (now - startMs) * (REST_SHARE - 1));
 };
 
-/** Decides how often to look at the backing: often, so that the copy is recent, but not so often that users wait. */
+/**
+ * Rate-limits the follower, balancing the mirror's freshness against the load on users. Times are by
+ * performance.now().
+ */
 export class ScanPace {
 	readonly #lookEveryMs: number;
-	/** The last passes over the whole tree, the newest last. */
+	/** The most recent full passes, oldest first. */
 	#passes: ReadonlyArray<{readonly ms: number; readonly files: number}> = [];
 	#restUntilMs = 0;
-	/** The rest after a look at the whole tree holds back only the next look: a user's change must not wait for it. */
+	/** The cooldown after a full scan delays only the next full scan, never a user's change. */
 	#lookRestUntilMs = 0;
 	#nextLookMs = 0;
 
-	/** @param lookEveryMs the shortest time between two looks at the whole tree, unless one is necessary */
+	/** @param scanEveryMs Minimum interval between routine full scans. */
 	constructor(lookEveryMs: number) {
 		this.#lookEveryMs = lookEveryMs;
 	}
 
-	/** Duration of the last pass over the whole tree. */
+	/** Duration of the last full pass. */
 	get lookMs(): number {
 		return this.#passes.at(-1)?.ms ?? 0;
 	}
 
-	/** When the next look at the whole tree is due, by performance.now(). */
+	/** When the next full scan is due. */
 	get nextLookMs(): number {
 		return this.#nextLookMs;
 	}
 
+	/** Whether a full scan is due now. */
 	get isLookDue(): boolean {
 		return performance.now() >= this.#nextLookMs;
 	}
 
+	/** Whether reported changes are currently being held back. */
 	get isResting(): boolean {
 		return performance.now() < this.#restUntilMs;
 	}
 
-	/** When a change that was just reported is to be taken over. */
+	/** Returns when a change reported just now should be applied. */
 	gatheredMs(): number {
 		return Math.max(this.#restUntilMs, performance.now() + GATHER_MS);
 	}
 
-	/** @param files in the copy. Passes over less than half as many say nothing about the next one */
+	/**
+	 * Records the duration of a full pass.
+	 * @param files Files in the mirror. Passes over fewer than half as many are discarded as unrepresentative.
+	 */
 	passed(ms: number, files: number): void {
 		const comparable = this.#passes.filter(pass => 2 * pass.files >= files);
 		this.#passes = [...comparable, {ms, files}].slice(-PASSES_KEPT);
 	}
 
+	/** Starts the cooldown after applying reported changes, in proportion to the time since `startMs`. */
 	rest(startMs: number): void {
 		this.#restUntilMs = endOfRestMs(startMs);
 	}
 
-	/** Puts the next look at the whole tree off, so that it does not come within the shortest time between two. */
+	/** Postpones the next full scan to at least the minimum interval from now. */
 	later(): void {
 		this.#nextLookMs = Math.max(this.#nextLookMs, performance.now() + this.#lookEveryMs);
 	}
 
-	/** Makes a look at the whole tree due now. */
+	/** Makes a full scan due now. */
 	atOnce(): void {
 		this.#nextLookMs = 0;
 	}
 
-	/** Called after a look at the whole tree. */
+	/** Schedules the next full scan after a completed one. */
 	looked({nodes, slowdown}: ClusterPace, startMs: number): void {
 		this.#lookRestUntilMs = endOfRestMs(startMs);
-		// The shortest one: a pass that had much to read, or waited for a server, says nothing about the next.
+		// Use the fastest pass: one that read a lot or waited for a server does not predict the next.
 		const passMs = Math.min(...this.#passes.map(({ms}) => ms));
 		const share = Math.max(LOOK_SHARE, nodes ** 2 / CLUSTER_PARTS);
 		const restMs = Math.min(LOOK_REST_MAX_MS, Math.max(this.#lookEveryMs, passMs * share) * slowdown);
 		this.#nextLookMs = performance.now() + restMs;
 	}
 
-	/** The tree is too large. Each look measures it, so it is not repeated sooner than one that succeeds. */
+	/**
+	 * Backs off after the tree exceeded the limit. Every scan measures the tree, so it is not retried sooner than a
+	 * successful one.
+	 */
 	tooLarge(startMs: number): void {
 		const now = performance.now();
 		this.#nextLookMs = Math.max(
@@ -113,13 +126,14 @@ export class ScanPace {
 		);
 	}
 
+	/** Schedules a retry after a failure. */
 	failed(): void {
 		const now = performance.now();
 		this.#nextLookMs = this.isLookDue ? now + RETRY_MS : Math.min(this.#nextLookMs, now + RETRY_MS);
 		this.#restUntilMs = now + RETRY_TOLD_MS;
 	}
 
-	/** Makes the next look at the whole tree come right after the present rest. */
+	/** Makes a full scan due as soon as the current cooldown ends. */
 	soon(): void {
 		const restedMs = Math.max(this.#restUntilMs, this.#lookRestUntilMs);
 		this.#nextLookMs = this.isLookDue ? restedMs : Math.min(this.#nextLookMs, restedMs);

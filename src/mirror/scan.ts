@@ -1,4 +1,6 @@
-/** Compares the mount with the copy, and takes the differences over, file by file. Names and paths are bytes in latin1. */
+/**
+ * Compares the mount with the mirror and applies the differences file by file. Names and paths are Latin-1 strings.
+ */
 import {byDirectory, fsync, openBeneath, orThrow} from '../backing/files.ts';
 import {ERRNO, errnoName, isCode} from '../posix/errno.ts';
 import {close, O} from '../posix/files.ts';
@@ -28,17 +30,20 @@ import {
 } from './source.ts';
 import {type CopyStore, Draft, isWhole, namesIn, openBelow, recordAt, setFacts, setRecord} from './store.ts';
 
-/** Why a scan ended early. `lost`: the mount answers nothing any more. `too large`: more content than may be kept. */
+/**
+ * Thrown when a scan aborts. `lost`: the mount has failed. `too large`: the content exceeds the limit. `stopped`: see
+ * `canContinue`.
+ */
 export class ScanEnd extends Error {
-	readonly why: 'lost' | 'too large' | 'stopped';
+	readonly reason: 'lost' | 'too large' | 'stopped';
 
-	constructor(why: ScanEnd['why'], detail: string) {
+	constructor(reason: ScanEnd['reason'], detail: string) {
 		super(detail);
-		this.why = why;
+		this.reason = reason;
 	}
 }
 
-/** Paths at which scans have met a file or directory, by its inode number. Any of them may be out of date, or forgotten. */
+/** The paths at which scans found each inode. Entries may be stale or evicted. */
 export interface KnownPaths {
 	get(ino: bigint): readonly string[] | undefined;
 	set(ino: bigint, paths: readonly string[]): unknown;
@@ -50,33 +55,36 @@ export interface ScanOptions {
 	readonly root: number;
 	readonly store: CopyStore;
 	readonly limitBytes: number;
-	/** Gets the paths of directories, of files with several names, and of files that it has an entry for. */
+	/** Receives the paths of directories, of hard-linked files, and of files that already have an entry. */
 	readonly known: KnownPaths;
-	/** Whether the copy may be changed. Asked for each name, and right before each change. */
+	/** Whether the mirror may be changed. Checked for each name, and immediately before each change. */
 	readonly mayGoOn: () => boolean;
-	/** Whether all servers are up, with nothing to heal. Otherwise a lookup may deny a name that exists. (ADR-0076) */
+	/** Whether all servers are up and healed. Otherwise a lookup can return a spurious ENOENT (ADR-0076). */
 	readonly isHealed: () => boolean;
-	/** Called between names, for other scans. */
+	/** Called between names, so that other scans can run. */
 	readonly between?: () => Promise<void>;
-	/** Whether to check the contents of unchanged files in the copy. */
+	/** Whether to verify the checksums of unchanged files in the mirror. */
 	readonly verifies?: boolean;
-	/** Whether the tree is known to be too large: then it is not measured again for a file that does not fit. */
+	/** Whether the tree is known to exceed the limit. It is then not measured again when a file does not fit. */
 	readonly isTooLarge?: boolean;
 }
 
-/** A directory of the mount and its copy, both open. */
+/** Descriptors of a directory in the mount and of its counterpart in the mirror. */
 interface DirectoryPair {
 	readonly source: number;
 	readonly copy: number;
 	readonly path: string;
-	/** Whether the copy has yet to get its name: then readers see all of this scan's changes in it at once, or none. */
+	/**
+	 * Whether the mirror's directory is not in its final place yet. Readers then see this scan's changes to it
+	 * atomically.
+	 */
 	readonly isDraft: boolean;
-	/** The names in the mount's directory; read when the first lookup has to be confirmed. */
+	/** The listing of the mount's directory, read when an ENOENT first needs confirming. */
 	listed?: Promise<ReadonlySet<string>>;
 }
 
 const HIDDEN = '.hekafs';
-/** A new directory with more names than this is synced together with its whole filesystem, instead of name by name. */
+/** A new directory with more names than this is flushed with one syncfs(2) instead of one fsync(2) per name. */
 const SYNCED_SINGLY = 64;
 
 const join = (path: string, name: string): string => (path === '' ? name : `${path}/${name}`);
@@ -85,25 +93,28 @@ const isDirectory = (statx: Buffer): boolean => typeOf(statx) === TYPE.directory
 const isOfDirectory = (record: FileRecord | undefined, ino: bigint): boolean =>
 	record !== undefined && isDirectory(record.statx) && inoOf(record.statx) === ino;
 
-/** One pass over the whole tree, or over some paths. Its methods throw ScanEnd, or the system error of this node's disk. */
+/**
+ * One pass over the whole tree or over some paths. Methods throw `ScanAbortedError`, or a system error from the local
+ * disk.
+ */
 export class Scan {
 	readonly #o: ScanOptions;
-	/** The differences that it has found. */
+	/** The number of differences found. */
 	changes = 0;
-	/** Names that could not be read; the copy has their previous state. */
+	/** The number of unreadable names. The mirror retains their previous state. */
 	unreadable = 0;
-	/** Files that changed all the time; the copy has their state at one moment. */
-	unsettled = 0;
-	/** Paths that were not compared, since the mount has no directory above them. */
+	/** The number of files that changed during every read. The mirror has a snapshot of each. */
+	unstable = 0;
+	/** Paths that were skipped because their parent does not exist in the mount. */
 	readonly unreached = new Set<string>();
-	/** The names that it has met, and the bytes of their contents. */
+	/** The number of names visited, and the total size of their contents. */
 	files = 0;
 	bytes = 0;
-	/** Paths to remove at the end; undefined: the end has come. */
+	/** Paths to remove at the end; undefined while they are being removed. */
 	#gone: string[] | undefined = [];
-	/** The directories that are being read. A rename meanwhile can lead into one of them again. */
+	/** The directories being read. A concurrent rename can lead the scan into one of them again. */
 	readonly #entered = new Set<bigint>();
-	/** The names in the outermost new directory so far; undefined outside of one. */
+	/** The number of names so far in the outermost new directory; undefined outside of one. */
 	#newNames: number | undefined;
 	#allowedBytes: number;
 
@@ -125,14 +136,17 @@ export class Scan {
 		await this.#removeGone();
 	}
 
-	/** Makes a new tree, which replaces the present one when it is complete. @param facts that it gets, without its size */
+	/**
+	 * Builds a new tree, which replaces the current one once it is complete.
+	 * @param metadata Stored with the new tree, after its counts are added.
+	 */
 	async first(facts: Omit<CopyFacts, 'files' | 'bytes'>): Promise<void> {
 		const {store} = this.#o;
 		const top = await store.openTop();
 		try {
 			await this.#inRoot(async source =>
 				this.#newDirectory(source, '', async draft => {
-					// The facts take their room before the extended attributes of users, which can be left out.
+					// Write the metadata first, so that it takes precedence over users' xattrs if space runs out.
 					const record = recordAt(draft.fd, '')!;
 					setRecord(draft.fd, {...record, xattrs: undefined});
 					setFacts(draft.fd, {...facts, files: this.files, bytes: this.bytes});
@@ -149,9 +163,9 @@ export class Scan {
 	}
 
 	/**
-	 * Compares what is at these paths, and the attributes of their directories.
-	 * @param deep those of them below which everything is compared, too. New directories always are
-	 * @returns the attributes of what is there, by path
+	 * Compares the given paths, and the attributes of their parent directories.
+	 * @param deep The paths to compare recursively. New directories always are.
+	 * @returns The attributes of each path that exists.
 	 */
 	async some(paths: readonly string[], deep: ReadonlySet<string> = new Set()): Promise<Map<string, Buffer>> {
 		const found = await this.#some(paths, deep);
@@ -183,8 +197,8 @@ export class Scan {
 	}
 
 	/**
-	 * Removals come last: if the mount is lost in the middle of a rename, the copy has both names rather than none. Each name is looked up
-	 * once more, since another scan may have copied a new file there meanwhile.
+	 * Applies removals last, so that losing the mount in the middle of a rename leaves both names rather than none. Each
+	 * name is looked up again, because another scan may have mirrored a new file there.
 	 */
 	async #removeGone(): Promise<void> {
 		const gone = this.#gone ?? [];
@@ -194,7 +208,8 @@ export class Scan {
 	}
 
 	#requireRight(): void {
-		if (!this.#o.mayGoOn()) throw new ScanEnd('stopped', 'the copy is read, or follows another mount');
+		if (!this.#o.mayGoOn())
+			throw new ScanEnd('stopped', 'the mirror is being served or follows another mount');
 	}
 
 	async #inRoot(use: (source: number) => Promise<Buffer | number>): Promise<void> {
@@ -216,7 +231,7 @@ export class Scan {
 		}
 	}
 
-	/** Opens a directory, after taking over those on the way that the copy lacks. @returns undefined when there is none at that path */
+	/** Opens a directory, first mirroring any missing ancestors. Returns undefined if the path is not a directory. */
 	async #walkTo(path: string): Promise<DirectoryPair | undefined> {
 		const copy = orThrow(this.#o.store.openInTree(''), 'open');
 		const source = await openAt(this.#o.root, '.', O.PATH);
@@ -229,7 +244,7 @@ export class Scan {
 			const above: DirectoryPair = directory;
 			try {
 				directory = await this.#enter(above, name);
-				// One that is gone stays in the copy until that is reported: it may have a new name, which the copy lacks so far.
+				// A vanished directory stays until its own change is reported: it may have a new name that the mirror lacks.
 				if (directory === undefined && (await attributesAt(above.source, name)) !== -ERRNO.ENOENT) {
 					if ((await this.#name(above, name, false)) !== undefined)
 						directory = await this.#enter(above, name);
@@ -243,9 +258,11 @@ export class Scan {
 		return directory;
 	}
 
-	/** @returns undefined unless the mount and the copy have the same directory under the name */
+	/**
+	 * Opens a subdirectory. Returns undefined unless the mount and the mirror have the same directory under the name.
+	 */
 	async #enter(above: DirectoryPair, name: string): Promise<DirectoryPair | undefined> {
-		// With O_PATH, since opening it for reading would be another request to the servers.
+		// O_PATH saves the request to the servers that opening for reading would cost.
 		const source = await openAt(above.source, name, O.PATH | O.DIRECTORY);
 		if (source < 0) return undefined;
 		const statx = await attributesAt(source, '');
@@ -257,14 +274,17 @@ export class Scan {
 		return undefined;
 	}
 
-	/** Nothing may be concluded from a mount that fails; an error of a single name is different. */
+	/**
+	 * Aborts the scan if the whole mount has failed, since its errors prove nothing. Otherwise counts one unreadable
+	 * name.
+	 */
 	async #failed(what: string, errno: number): Promise<void> {
 		if (typeof (await attributesAt(this.#o.root, '', true)) === 'number')
 			throw new ScanEnd('lost', `${what}: ${errnoName(errno)}`);
 		if (!isGone(errno)) this.unreadable++;
 	}
 
-	/** Takes over the directory's own attributes. @returns them, or a negative errno */
+	/** Mirrors the directory's own attributes. Returns them, or a negative errno. */
 	async #attributes({source, copy, path}: DirectoryPair): Promise<Buffer | number> {
 		const statx = await attributesAt(source, '');
 		if (typeof statx === 'number') return statx;
@@ -279,7 +299,7 @@ export class Scan {
 		return statx;
 	}
 
-	/** Compares a directory that is open for reading, and all below it. @returns its attributes, or a negative errno */
+	/** Recursively compares a directory that is open for reading. Returns its attributes, or a negative errno. */
 	async #compare(directory: DirectoryPair): Promise<Buffer | number> {
 		const statx = await this.#attributes(directory);
 		if (typeof statx === 'number') return statx;
@@ -304,9 +324,9 @@ export class Scan {
 	}
 
 	/**
-	 * Compares what has a name. One that can't be read now keeps its previous state.
-	 * @param listed its attributes, if they are known
-	 * @returns its attributes; undefined when it is gone or can't be read
+	 * Compares one directory entry. An unreadable entry retains its previous state.
+	 * @param listed Its attributes, if the listing has provided them.
+	 * @returns Its attributes; undefined if it is gone or unreadable.
 	 */
 	async #name(
 		directory: DirectoryPair,
@@ -321,7 +341,7 @@ export class Scan {
 				reading === 1 && listed !== undefined
 					? listed
 					: await attributesAt(directory.source, name, reading > 1);
-			// ESTALE that stays means that the directory is gone.
+			// A persistent ESTALE means that the directory is gone.
 			if (statx === -ERRNO.ENOENT || (statx === -ERRNO.ESTALE && reading === READINGS)) {
 				if (await this.#isDenied(directory, name)) break;
 				await this.#nameGone(directory, name);
@@ -332,7 +352,7 @@ export class Scan {
 				this.#met(taken, join(directory.path, name));
 				return taken;
 			}
-			// The file is gone, but the name may belong to another one by now: rename(2) replaces a file without a gap.
+			// The file is gone, but rename(2) may have atomically replaced it with another.
 			if (isGone(taken)) continue;
 			await this.#failed(name, taken);
 			return undefined;
@@ -341,7 +361,7 @@ export class Scan {
 		return undefined;
 	}
 
-	/** Whether a name that a lookup has not found may exist: the listing has it, or fails although the directory is there. */
+	/** Whether an ENOENT may be spurious: the listing has the name, or fails although the directory exists. */
 	async #isDenied(directory: DirectoryPair, name: string): Promise<boolean> {
 		if (this.#o.isHealed()) return false;
 		directory.listed ??= namesIn(directory.source).then(names => new Set(names));
@@ -372,7 +392,7 @@ export class Scan {
 			known.set(ino, [...(paths ?? []), path].slice(-links));
 	}
 
-	/** @returns the attributes of what was taken over, or a negative errno of the mount */
+	/** Mirrors one entry. Returns its attributes, or a negative errno from the mount. */
 	async #take(
 		directory: DirectoryPair,
 		name: string,
@@ -383,7 +403,7 @@ export class Scan {
 		if (!isDirectory(statx)) return this.#file(directory, name, statx, record);
 		if (!isDeep && isOfDirectory(record, inoOf(statx)) && sameStamp(record!.statx, statx)) return statx;
 		return this.#withListing(directory.source, name, async source => {
-			// Of the open directory: the name may have gone to another one since.
+			// Stat the open directory, since the name may refer to another one by now.
 			const opened = await attributesAt(source, '');
 			if (typeof opened === 'number') return opened;
 			const path = join(directory.path, name);
@@ -391,7 +411,7 @@ export class Scan {
 			const copy = openBelow(directory.copy, name);
 			try {
 				if (copy >= 0 && isOfDirectory(recordAt(copy, ''), inoOf(opened))) {
-					const pair = {source, copy, path, isDraft: directory.isDraft};
+					const pair: DirectoryPair = {source, copy, path, isDraft: directory.isDraft};
 					return await (isDeep ? this.#compare(pair) : this.#attributes(pair));
 				}
 			} finally {
@@ -410,12 +430,12 @@ export class Scan {
 		try {
 			await this.#o.store.put(draft, copy, path, name);
 		} catch (error) {
-			// Another scan has removed the directory from the copy.
+			// ENOENT: another scan has removed the directory from the mirror.
 			if (!isCode(error, 'ENOENT')) throw error;
 		}
 	}
 
-	/** Fills a new directory beside the tree, and has `put` give it its name. */
+	/** Fills a new directory outside the tree, and then lets `put` rename it into place. */
 	async #newDirectory(
 		source: number,
 		path: string,
@@ -442,10 +462,10 @@ export class Scan {
 	}
 
 	/**
-	 * Moves a renamed directory within the copy, so that its files need not be read again. It is brought up to date first: under its new name
-	 * nobody must find it half filled.
-	 * @returns undefined when the copy does not have it where it was last met, or the mount has anything there: the move would leave
-	 * that name free until its new owner is read, and for good if the mount is lost meanwhile
+	 * Moves a renamed directory within the mirror, which saves reading its files again. It is updated first, so that
+	 * readers never see it incomplete under its new name.
+	 * @returns undefined if the mirror does not have it at its cached path, or if that path exists in the mount. The
+	 *   move would then leave the old name missing until it is scanned, or permanently if the mount is lost first.
 	 */
 	async #movedDirectory(
 		source: number,
@@ -478,7 +498,10 @@ export class Scan {
 		}
 	}
 
-	/** Anything but a directory. @param record of what has the name in the copy */
+	/**
+	 * Mirrors anything but a directory.
+	 * @param record The record of the mirror's current entry.
+	 */
 	async #file(
 		directory: DirectoryPair,
 		name: string,
@@ -499,7 +522,7 @@ export class Scan {
 				write: async (bytes, offset) => draft.write(bytes, offset),
 			});
 			if (typeof read === 'number') return read;
-			if (read.isUnsettled === true) this.unsettled++;
+			if (read.isUnstable === true) this.unstable++;
 			setRecord(draft.fd, read);
 			await this.#sync(draft);
 			await this.#put(draft, directory, name);
@@ -509,7 +532,7 @@ export class Scan {
 		});
 	}
 
-	/** The copy may exceed the limit while it still has files that are to be removed. So the mount decides. */
+	/** Enforces the size limit. The mirror may exceed it while removals are pending, so the mount's size decides. */
 	async #requireRoom(moreBytes: number): Promise<void> {
 		const {store, root, limitBytes, isTooLarge = false} = this.#o;
 		if (moreBytes <= 0 || store.bytes + moreBytes <= this.#allowedBytes) return;

@@ -1,6 +1,6 @@
 /**
- * Reads the mount for the follower. Each call is made in libuv's pool, and may hang with the mount. Errors are negative errnos; names are
- * bytes in latin1.
+ * Reads the mount on behalf of the follower. Every call runs in libuv's pool and can hang with the mount. Errors are
+ * negative errnos; names are Latin-1 strings.
  */
 import {crc32} from 'node:zlib';
 import {ERRNO} from '../posix/errno.ts';
@@ -13,7 +13,7 @@ import {STATX, STATX_SIZE} from '../posix/statx.ts';
 import {isOfUsers, type Xattr} from '../posix/xattr.ts';
 import {type FileRecord, keepAttributes, sameStamp, sizeOf, TYPE, typeOf} from './record.ts';
 
-/** A file that changes during this many readings is unsettled; up to a page of it is read at one moment. */
+/** A file that changes during this many reads is unstable. If it fits into a page, it is read with one atomic call. */
 export const READINGS = 3;
 const PAGE_BYTES = 4096;
 const PIECE_BYTES = 1 << 18;
@@ -21,19 +21,24 @@ const LIST_BYTES = 65536;
 /** PATH_MAX, linux/limits.h. */
 const TARGET_BYTES = 4096;
 
+/** Converts a Latin-1 name to a NUL-terminated string. */
 export const bytesOf = (name: string): CString => cstring(Buffer.from(name, 'latin1'));
 
-/** A path to a name in an open directory. @param name empty: to the descriptor's file itself, if the call follows links */
+/**
+ * Returns a path to a name in an open directory.
+ * @param name Empty for the descriptor's own file, which requires a call that follows symbolic links.
+ */
 export const pathIn = (fd: number, name: string): CString =>
 	bytesOf(name === '' ? `/proc/self/fd/${fd}` : `/proc/self/fd/${fd}/${name}`);
 
-/** Errors of a single name, not of the mount. */
+/** Whether a negative errno means that one name has vanished, as opposed to a failure of the mount. */
 export const isGone = (errno: number): boolean => errno === -ERRNO.ENOENT || errno === -ERRNO.ESTALE;
 
 /**
- * @param name empty: the descriptor's file itself
- * @param isFresh asks the servers, whatever the kernel has cached
- * @returns attributes as `keepAttributes` has them
+ * Stats a name without following symbolic links.
+ * @param name Empty for the descriptor's own file.
+ * @param isFresh Bypass the kernel's attribute cache.
+ * @returns A `struct statx` as from `normalizeStatx`, or a negative errno.
  */
 export const attributesAt = async (fd: number, name: string, isFresh = false): Promise<Buffer | number> => {
 	const into = Buffer.allocUnsafe(STATX_SIZE);
@@ -42,10 +47,11 @@ export const attributesAt = async (fd: number, name: string, isFresh = false): P
 	return result < 0 ? result : keepAttributes(into);
 };
 
+/** Opens a name with O_NOFOLLOW and O_CLOEXEC. Returns a descriptor or a negative errno. */
 export const openAt = async (directory: number, name: string, flags: number): Promise<number> =>
 	pooled.openat(directory, bytesOf(name), flags | O.NOFOLLOW | O.CLOEXEC, 0);
 
-/** As `openMountedRoot`. */
+/** Opens a mount's root with O_PATH and checks its FUSE connection. Returns a descriptor or a negative errno. */
 export const openRoot = async ({path, connection}: MountedRoot): Promise<number> => {
 	const fd = await pooled.openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC, 0);
 	if (fd < 0) return fd;
@@ -55,8 +61,10 @@ export const openRoot = async ({path, connection}: MountedRoot): Promise<number>
 };
 
 /**
- * Lists a directory that is open for reading, without `.` and `..`. Ends with an errno if it fails. The private mount keeps the attributes
- * that come with a part of the listing for 0.1 s only, so they are fetched before anything is done with a name.
+ * Yields the names and attributes in a directory that is open for reading, without `.` and `..`. On failure, the last
+ * item is a negative errno.
+ * The private mount caches the attributes from a listing for only 0.1 s, so each chunk is statted before it is
+ * yielded.
  */
 export async function* entriesOf(fd: number): AsyncGenerator<readonly [string, Buffer | number] | number> {
 	const records = Buffer.allocUnsafe(LIST_BYTES);
@@ -74,7 +82,10 @@ export async function* entriesOf(fd: number): AsyncGenerator<readonly [string, B
 	}
 }
 
-/** The extended attributes that users see. @param name empty: of the descriptor's file itself */
+/**
+ * Reads the xattrs that are visible to users, or returns a negative errno.
+ * @param name Empty for the descriptor's own file.
+ */
 export const xattrsAt = async (fd: number, name: string): Promise<readonly Xattr[] | number> => {
 	const path = pathIn(fd, name);
 	const [list, get] =
@@ -90,20 +101,20 @@ export const xattrsAt = async (fd: number, name: string): Promise<readonly Xattr
 	return found;
 };
 
-/** Takes the content that is read. */
+/** Receives the content that is read. */
 export interface ContentSink {
-	/** Called with a file's length before each reading. May throw. */
+	/** Called with the file's size before each attempt. May throw. */
 	expect(bytes: number): Promise<void>;
-	/** Replaces all that was written from that offset on. */
+	/** Writes at an offset, discarding everything previously written from there on. */
 	write(bytes: Buffer, offset: number): Promise<void>;
 }
 
 export interface ReadFile extends FileRecord {
-	/** Whether the file changed all the time. The record is that of an earlier moment, so the next look finds the file changed. */
-	readonly isUnsettled?: true;
+	/** Set if the file changed during every read. The record is outdated, so the next scan reads the file again. */
+	readonly isUnstable?: true;
 }
 
-/** @returns the content's length and checksum */
+/** Copies a file's content to the sink. Returns its length and checksum, or a negative errno. */
 const readContent = async (
 	fd: number,
 	size: number,
@@ -117,16 +128,16 @@ const readContent = async (
 		await sink.write(piece, length);
 		crc = crc32(piece, crc);
 		length += got;
-		// A further read would ask the servers only to find the end, or that the file has grown. The attributes tell both.
+		// Skip the read that would only find the end of the file or further growth. The next stat reveals both.
 		if (got === 0 || length >= size) return {length, crc};
 	}
 };
 
-/** Reads an open regular file until its attributes are the same before and after: then it is whole. */
+/** Reads an open regular file repeatedly until its attributes are the same before and after. */
 const readWhole = async (fd: number, sink: ContentSink): Promise<ReadFile | number> => {
 	let before = await attributesAt(fd, '', true);
 	for (let reading = 1; typeof before !== 'number'; reading++) {
-		// The name has gone to something else since it was looked up.
+		// The file was replaced since the lookup.
 		if (typeOf(before) !== TYPE.regular) return -ERRNO.ESTALE;
 		await sink.expect(sizeOf(before));
 		const content = await readContent(fd, sizeOf(before), sink);
@@ -143,7 +154,7 @@ const readWhole = async (fd: number, sink: ContentSink): Promise<ReadFile | numb
 	return before;
 };
 
-/** Reads a small file at one moment; a larger one is left to the next look. */
+/** Reads a file of up to one page atomically. Returns -EBUSY for a larger one, which is left to the next scan. */
 const readPage = async (
 	fd: number,
 	sink: ContentSink,
@@ -154,18 +165,18 @@ const readPage = async (
 	if (got < 0 || got > PAGE_BYTES) return got < 0 ? got : -ERRNO.EBUSY;
 	const after = await attributesAt(fd, '', true);
 	if (typeof after === 'number') return after;
-	// What was written after a chmod or chown is not for those who could read the file before.
+	// Content written after a chmod or chown must not be served under the old permissions.
 	if (statx.compare(after, STATX.uid, STATX.ino, STATX.uid, STATX.ino) !== 0) return -ERRNO.EBUSY;
 	const page = buffer.subarray(0, got);
 	await sink.write(page, 0);
 	statx.writeBigUInt64LE(BigInt(got), STATX.size);
-	return {statx, crc: crc32(page), xattrs, isUnsettled: true};
+	return {statx, crc: crc32(page), xattrs, isUnstable: true};
 };
 
 /**
- * Reads what has a name, unless it is a directory. The target of a symbolic link counts as its content.
- * @param statx its attributes of a moment ago
- * @returns -ESTALE when another file has got the name meanwhile
+ * Reads any entry except a directory. The target of a symbolic link counts as its content.
+ * @param statx The entry's recent attributes.
+ * @returns Its record, or a negative errno: -ESTALE if it was replaced meanwhile, -EBUSY if it keeps changing.
  */
 export const readAt = async (
 	directory: number,
@@ -198,7 +209,7 @@ export const readAt = async (
 	return {statx, crc: crc32(target), xattrs};
 };
 
-/** The bytes of content below a directory, as far as it can be read. Stops counting above `limit`. */
+/** Sums the readable content below a directory, in bytes. Stops counting above `limit`. */
 export const contentBytesBelow = async (
 	directory: number,
 	name: string,

@@ -1,7 +1,8 @@
 /**
- * The copy on this node's disk: `tree/` has the names and contents of the filesystem, as directories and regular files for root alone.
- * Whatever is new is made beside it, synced, and renamed into its place. So after a power failure each name has its old file or its new
- * one. Calls fail by throwing system errors; names and paths are bytes in latin1. (ADR-0025)
+ * The mirror on disk (ADR-0025). `tree/` holds the filesystem's names and contents as directories and regular files
+ * that only root can access. New entries are staged next to it, synced, and renamed into place, so after a power
+ * failure each name has either its old or its new file.
+ * Failures are thrown as system errors; names and paths are Latin-1 strings.
  */
 import {randomBytes} from 'node:crypto';
 import * as fs from 'node:fs';
@@ -33,25 +34,25 @@ const write = promisify(fs.write);
 const ftruncate = promisify(fs.ftruncate);
 
 const PIECE_BYTES = 1 << 18;
-/** Every filesystem with extended attributes takes a record of this size; ext4 has one block for those of a file. */
+/** A record of this size fits on every filesystem with xattrs; ext4 has one block for all xattrs of a file. */
 const RECORD_FITS_BYTES = 2048;
 const TOO_LONG = new Set([-ERRNO.ENOSPC, -ERRNO.E2BIG, -ERRNO.ERANGE]);
 
 const scratch = Buffer.allocUnsafeSlow(XATTR_SIZE_MAX);
 
 /**
- * Not through the pool: a look reads the record of each file, and the way there takes longer than the call.
- * @param name empty: the descriptor's file itself
- * @returns undefined when there is no such name, or its record is damaged
+ * Reads a file's record. Synchronous, because a scan reads every record and the thread pool costs more than the call.
+ * @param name Empty for the descriptor's own file.
+ * @returns undefined if the name does not exist or its record is corrupt.
  */
 export const recordAt = (fd: number, name: string): FileRecord | undefined =>
 	decodeFileRecord(scratch.subarray(0, Math.max(0, getxattr(pathIn(fd, name), RECORD, scratch))));
 
-/** Opens a directory of the copy. @returns a descriptor or a negative errno */
+/** Opens a directory of the mirror. Returns a descriptor or a negative errno. */
 export const openBelow = (directory: number, name: string): number =>
 	openat(directory, bytesOf(name), O.RDONLY | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC);
 
-/** Whether a file of the copy has the content that its record says. */
+/** Whether a mirrored file's content matches the checksum in its record. */
 export const isWhole = async (
 	directory: number,
 	name: string,
@@ -66,17 +67,18 @@ export const isWhole = async (
 			got = await readInto(fd, buffer, null);
 		return found === crc;
 	} catch {
-		// The disk can't read it.
+		// A read error counts as corruption.
 		return false;
 	} finally {
 		close(fd);
 	}
 };
 
+/** Lists the names in an open directory. */
 export const namesIn = async (directory: number): Promise<string[]> =>
 	readdir(pathIn(directory, ''), 'latin1');
 
-/** Gives a file or directory its record; without the extended attributes of users if the filesystem has no room for them. */
+/** Stores a record on a file or directory. Omits the users' xattrs if they do not fit. */
 export const setRecord = (fd: number, record: FileRecord): void => {
 	const bytes = encodeFileRecord(record);
 	const result = fsetxattr(fd, RECORD, bytes);
@@ -84,12 +86,12 @@ export const setRecord = (fd: number, record: FileRecord): void => {
 	else orThrow(result, 'setxattr');
 };
 
-/** A file or directory that is open, and is to get a name in the tree. */
+/** An open file or directory that is to be renamed into the tree. */
 export class Draft {
 	readonly fd: number;
-	/** Where it is now. */
+	/** Its current path. */
 	readonly path: Buffer;
-	/** Of a file: the bytes written. */
+	/** For a file: the number of bytes written. */
 	length = 0;
 	isPlaced = false;
 
@@ -98,7 +100,7 @@ export class Draft {
 		this.path = path;
 	}
 
-	/** As in `ContentSink`. */
+	/** Implements `ContentSink.write`. */
 	async write(bytes: Buffer, offset: number): Promise<void> {
 		if (offset < this.length) await ftruncate(this.fd, offset);
 		for (let done = 0; done < bytes.length;)
@@ -108,28 +110,30 @@ export class Draft {
 }
 
 /**
- * What changes the tree takes one turn of the event loop. So a follower checks right before it that it still may, and nobody begins to read
- * the copy in the middle of it.
+ * Modifies the mirror on disk. Each change to the tree completes within one turn of the event loop, so the follower
+ * can check just before it that the mirror is not being served, and serving cannot start in the middle of it.
  */
 export class CopyStore {
 	readonly #directory: string;
 	readonly #onChanged: () => void;
-	/** Names beside the tree begin with this. All others there were left by an earlier process. */
+	/**
+	 * Prefix of this process's temporary names. Any other name next to the tree is left over from an earlier process.
+	 */
 	readonly #prefix = `new-${randomBytes(4).toString('hex')}-`;
 	#drafts = 0;
-	/** Directories of the tree whose changes may not be on the disk yet. */
+	/** Directories of the tree with changes that may not be on disk yet. */
 	readonly #unsynced = new Set<string>();
-	/** Names and bytes of content in the tree, and in new directories that are being filled. */
+	/** The number of names and content bytes in the tree and in staged directories. */
 	files = 0;
 	bytes = 0;
 
-	/** @param onChanged called whenever there is more to sync */
+	/** @param onChanged Called whenever there is more to sync. */
 	constructor(directory: string, onChanged = (): void => undefined) {
 		this.#directory = directory;
 		this.#onChanged = onChanged;
 	}
 
-	/** Makes the directory, for root alone, and removes what earlier processes have left beside the tree. */
+	/** Creates the mirror's directory with mode 0700, and removes leftovers of earlier processes. */
 	async prepare(): Promise<void> {
 		await mkdir(this.#directory, {recursive: true, mode: 0o700});
 		if ((fs.statSync(this.#directory).mode & 0o077) !== 0) fs.chmodSync(this.#directory, 0o700);
@@ -138,12 +142,12 @@ export class CopyStore {
 				await this.#removeAll(AT_FDCWD, this.#beside(name));
 	}
 
-	/** Opens the directory that has the tree. */
+	/** Opens the directory that contains the tree. */
 	async openTop(): Promise<number> {
 		return open(this.#directory, O.RDONLY | O.DIRECTORY);
 	}
 
-	/** Opens a directory by its path from the root. @returns a descriptor or a negative errno */
+	/** Opens a directory by its path in the tree. Returns a descriptor or a negative errno. */
 	openInTree(path: string): number {
 		let fd = openBelow(AT_FDCWD, this.#beside(TREE));
 		for (const name of path === '' ? [] : path.split('/')) {
@@ -155,7 +159,9 @@ export class CopyStore {
 		return fd;
 	}
 
-	/** Runs `use` with a new file or directory beside the tree, which is removed afterwards unless `use` has put it into its place. */
+	/**
+	 * Runs `use` with a temporary file or directory, which is removed afterwards unless `use` has put it into the tree.
+	 */
 	async withDraft<T>(kind: 'file' | 'directory', use: (draft: Draft) => Promise<T>): Promise<T> {
 		const path = bytesOf(this.#newName());
 		if (kind === 'directory') await mkdir(path, 0o700);
@@ -172,13 +178,15 @@ export class CopyStore {
 	}
 
 	/**
-	 * Gives a name of an open directory to a draft, or to a directory from elsewhere in the tree. What had the name is removed.
-	 * @param path of the open directory, from the root
+	 * Renames a staged entry, or a directory from elsewhere in the tree, to `name` in an open directory. Replaces any
+	 * existing entry.
+	 * @param path The open directory's path in the tree.
 	 */
 	async put(draft: Draft, directory: number, path: string, name: string): Promise<void> {
 		const target = pathIn(directory, name);
 		const [old, own] = [fs.lstatSync(target, {throwIfNoEntry: false}), fs.fstatSync(draft.fd)];
-		// rename(2) replaces only a file by a file. The name is free for a moment, and then nobody reads the copy.
+		// rename(2) only replaces a file with a file. The name is briefly missing, but the mirror is not being served
+		// then.
 		const isInTheWay = old !== undefined && (old.isDirectory() || own.isDirectory());
 		const aside = this.#newName();
 		if (isInTheWay) fs.renameSync(target, bytesOf(aside));
@@ -195,7 +203,10 @@ export class CopyStore {
 		else if (old !== undefined) this.#count(-1, -old.size);
 	}
 
-	/** Removes a name of an open directory with all that is below it. @param path as for `put` */
+	/**
+	 * Recursively removes a name from an open directory.
+	 * @param path The open directory's path in the tree.
+	 */
 	async remove(directory: number, path: string, name: string): Promise<void> {
 		const aside = this.#newName();
 		try {
@@ -208,26 +219,26 @@ export class CopyStore {
 		await this.#discard(aside);
 	}
 
-	/** Notes that a directory of the tree has to be synced. */
+	/** Marks a directory of the tree as needing a sync. */
 	changed(path: string): void {
 		this.#unsynced.add(path);
 		this.#onChanged();
 	}
 
-	/** Brings the changes so far to the disk, and after them the facts that describe them. */
+	/** Syncs all changes to disk, followed by the metadata that describes them. */
 	async sync(facts: CopyFacts): Promise<void> {
 		const paths = [...this.#unsynced];
 		this.#unsynced.clear();
 		for (const path of paths) await this.#syncDirectory(path, () => undefined);
 		await this.#syncDirectory('', root => {
-			// The tree may be another filesystem's by now.
+			// The tree may have been replaced by that of another filesystem.
 			if (factsIn(this.#directory)?.filesystem === facts.filesystem) setFacts(root, facts);
 		});
 	}
 
 	async #syncDirectory(path: string, before: (fd: number) => void): Promise<void> {
 		const fd = this.openInTree(path);
-		// It was moved or removed since.
+		// The directory was moved or removed since.
 		if (fd < 0) return;
 		try {
 			before(fd);
@@ -254,7 +265,7 @@ export class CopyStore {
 		await this.#removeAll(AT_FDCWD, path, size => this.#count(-1, -size));
 	}
 
-	/** By descriptors, since a path in the tree may be longer than the kernel takes. */
+	/** Uses descriptors, because a path in the tree can exceed PATH_MAX. */
 	async #removeAll(directory: number, name: string, onRemoved?: (size: number) => void): Promise<void> {
 		const statx = await attributesAt(directory, name);
 		if (typeof statx === 'number') return;
@@ -272,6 +283,9 @@ export class CopyStore {
 	}
 }
 
-/** @param root of the tree, or of the draft that is to become it */
+/**
+ * Stores the mirror's metadata.
+ * @param root Descriptor of the tree's root, or of the staged directory that will become it.
+ */
 export const setFacts = (root: number, facts: CopyFacts): void =>
 	void orThrow(fsetxattr(root, FACTS, encodeFacts(facts)), 'setxattr');

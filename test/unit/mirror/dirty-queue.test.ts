@@ -1,11 +1,11 @@
-/** What the serving threads report to the follower. */
+/** The queue through which the serving threads report changes to the follower. */
 import test from 'ava';
 import {ChangedRing, createChangedRing} from '../../../src/mirror/dirty-queue.ts';
 
 const HEAD = 0;
 const ENTRIES = 2048;
 
-test('what was noted is taken once, in order; a path that is too long counts as a change somewhere', t => {
+test('returns each entry once and in order, and turns an overlong path into a full scan', t => {
 	const ring = new ChangedRing(createChangedRing());
 	ring.noteName(Buffer.from('d/a'), {isRenamed: true, isMade: true});
 	ring.noteFile((1n << 64n) - 1n, null);
@@ -24,11 +24,11 @@ test('what was noted is taken once, in order; a path that is too long counts as 
 	t.deepEqual(ring.takeFrom(ring.head)!.changes, []);
 });
 
-test('an entry that is still being written is not taken, nor what comes behind it', t => {
+test('stops reading at an entry that is still being written', t => {
 	const buffer = createChangedRing();
 	const ring = new ChangedRing(buffer);
 	ring.noteFile(1n, Buffer.from('whole'));
-	// Another thread has its place, and has written nothing yet.
+	// Another thread has reserved a position but not written its entry yet.
 	Atomics.add(new Int32Array(buffer), HEAD, 1);
 	ring.noteFile(3n, null);
 	const first = ring.takeFrom(0)!;
@@ -40,7 +40,7 @@ test('an entry that is still being written is not taken, nor what comes behind i
 	t.deepEqual(ring.takeFrom(first.next), {changes: [], next: 1});
 });
 
-test('more than the ring holds is told as such, and the next lap is taken as the first', t => {
+test('reports an overflow and keeps working after wrapping around', t => {
 	const ring = new ChangedRing(createChangedRing());
 	for (let i = 0; i < ENTRIES; i++) ring.noteFile(BigInt(i), null);
 	t.is(ring.takeFrom(0)!.changes.length, ENTRIES);
@@ -52,7 +52,7 @@ test('more than the ring holds is told as such, and the next lap is taken as the
 	);
 });
 
-test('one thread takes only whole entries while another writes them', async t => {
+test('returns only complete entries while another thread writes', async t => {
 	const buffer = createChangedRing();
 	const {Worker} = await import('node:worker_threads');
 	const COUNT = 200_000;
@@ -85,10 +85,10 @@ test('one thread takes only whole entries while another writes them', async t =>
 	await worker.terminate();
 	t.is(torn, 0);
 	t.true(taken > 0);
-	t.log(`${taken} of ${COUNT} entries were taken one by one`);
+	t.log(`${taken} of ${COUNT} entries were read without an overflow`);
 });
 
-test('a name that was made is awaited until it is copied, or gone again', t => {
+test('reports a created name as pending until it is mirrored or removed', t => {
 	const ring = new ChangedRing(createChangedRing());
 	const names = ['copied', 'written', 'removed', 'other'].map(name => Buffer.from(name));
 	const [copied, written, removed] = names as [Buffer, Buffer, Buffer];

@@ -1,4 +1,4 @@
-/** What the journals of other nodes tell the copy. In a large cluster the next look at the whole tree may be an hour away. */
+/** How remote journals drive the mirror. In a large cluster, the next full scan can be an hour away. */
 import {mkdtempSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -7,7 +7,7 @@ import {ChangedRing, createChangedRing} from '../../../src/mirror/dirty-queue.ts
 import {KeptCopies} from '../../../src/mirror/mirror.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
 
-test('new records are taken over however old they are; missing ones cause a look at the whole tree', t => {
+test('queues new records of any age, and requests a full scan after a gap', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-kept-'));
 	const changed = createChangedRing();
 	const options = {directory, limitBytes: 1 << 20, isHealed: () => true, onProblem: t.fail};
@@ -17,16 +17,16 @@ test('new records are taken over however old they are; missing ones cause a look
 		current: undefined,
 		paceOf: ms => ms,
 	}));
-	// The cast: `learn` reads only these fields of a record.
+	// The cast: `applyRemoteRecords` reads only these fields of a record.
 	const recordOf = (name: string, agoMs: number) =>
 		({errno: 0, timeMs: Date.now() - agoMs, path: Buffer.from(name), to: null}) as unknown as JournalRecord;
 	copies.learn([recordOf('past', 600_000), recordOf('recent', 1000)], false);
-	copies.learn([recordOf('while cut off', 600_000)], true);
+	copies.learn([recordOf('while partitioned', 600_000)], true);
 	copies.missed();
 	const {changes} = new ChangedRing(changed).takeFrom(0)!;
 	rmSync(directory, {recursive: true});
 	t.deepEqual(
 		changes.map(({path}) => path),
-		['recent', 'while cut off', null],
+		['recent', 'while partitioned', null],
 	);
 });

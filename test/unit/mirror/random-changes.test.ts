@@ -1,4 +1,4 @@
-/** Random changes, reported as the overlay reports them while the follower works: a copy that calls itself complete is the same as the tree. */
+/** Applies random changes while the follower runs. A mirror that claims to be complete must equal the source. */
 import * as fs from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
@@ -11,14 +11,14 @@ const SEEDS = 12;
 const ROUNDS = 15;
 const NAMES = ['a', 'b', 'c'];
 
-/** @returns a function that makes one change, or fails to, and reports it */
+/** Returns a function that attempts one random change and reports it as the overlay would. */
 const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: string[]) => {
 	const anyPath = (): string => Array.from({length: 1 + random.below(3)}, () => random.pick(NAMES)).join('/');
 	const report = (path: string, isRenamed = false): void =>
 		copy.ring.noteName(Buffer.from(path), {isRenamed});
 	const writers: number[] = [];
 	const made = (path: string): void => {
-		// GlusterFS never gives an inode number to a second file; a local filesystem does, unless the first is open.
+		// GlusterFS never reuses an inode number. A local filesystem does, unless the old file is still open.
 		held.push(fs.openSync(copy.at(path), O.PATH | O.NOFOLLOW));
 		report(path);
 	};
@@ -76,23 +76,23 @@ const changer = (copy: ScratchCopy, random: SeededRandom, held: number[], log: s
 };
 
 for (let seed = FIRST_SEED; seed < FIRST_SEED + SEEDS; seed++)
-	test(`seed ${seed}`, async t => {
+	test(`converges under random changes with seed ${seed}`, async t => {
 		const copy = new ScratchCopy(t);
 		const random = new SeededRandom(seed);
 		const held: number[] = [];
 		t.teardown(() => held.forEach(fd => fs.closeSync(fd)));
 		const log: string[] = [];
 		const change = changer(copy, random, held, log);
-		// With every other seed the changes meet looks at the whole tree.
+		// With even seeds, the changes overlap with full scans.
 		const follower = copy.follower(seed % 2 === 0 ? {lookEveryMs: 10} : {});
 		follower.follow({path: copy.tree}, FILESYSTEM);
 		for (let round = 0; round < ROUNDS; round++) {
 			for (let burst = random.below(4); burst >= 0; burst--) {
 				for (let n = random.below(30); n >= 0; n--) change();
-				// So that changes come while the follower is at work.
+				// Let changes arrive while the follower is working.
 				await delay(random.below(30));
 			}
-			await until('a complete copy', () => follower.isComplete);
+			await until('a complete mirror', () => follower.isComplete);
 			log.push('complete');
 			t.deepEqual(copy.copied(), copy.original(), log.slice(-60).join('; '));
 		}

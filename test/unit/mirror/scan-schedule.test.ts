@@ -1,8 +1,8 @@
-/** How often the whole tree is compared with the copy. */
+/** How often the whole tree is scanned. */
 import test from 'ava';
 import {ScanPace} from '../../../src/mirror/scan-schedule.ts';
 
-/** @returns the rest after a look, in whole seconds */
+/** Returns the interval after a full scan in seconds, rounded down to a multiple of ten. */
 const restS = (
 	passMs: number,
 	nodes: number,
@@ -17,25 +17,25 @@ const restS = (
 	return Math.floor((pace.nextLookMs - nowMs) / 10_000) * 10;
 };
 
-test('the looks of all nodes take the less of the time the more nodes there are; each looks once an hour at least', t => {
+test('scans less often in a larger cluster, but at least once an hour', t => {
 	t.is(restS(5, 50), 10);
 	t.is(restS(2000, 3), 20);
 	t.is(restS(2000, 50), 2500);
 	t.is(restS(20_000, 50), 3600);
 });
 
-test('a quick look counts only while the tree has not grown much since', t => {
+test('discards a fast pass once the tree has grown substantially', t => {
 	t.is(restS(400, 50, {ms: 40, files: 150}), 50);
 	t.is(restS(400, 50, {ms: 40, files: 1}), 500);
 });
 
-test('an idle node compares its tree more seldom, and still once an hour', t => {
+test('scans less often on an idle node, but at least once an hour', t => {
 	t.is(restS(5, 4, undefined, 3), 30);
 	t.is(restS(200, 50, undefined, 3), 750);
 	t.is(restS(2000, 50, undefined, 3), 3600);
 });
 
-test('after a long look the next one rests, and a reported change does not', t => {
+test('delays the next full scan after a long one, but not reported changes', t => {
 	const pace = new ScanPace(10_000);
 	const nowMs = performance.now();
 	pace.passed(1000, 200);

@@ -1,4 +1,4 @@
-/** A look at files that change under it. */
+/** Scans of files that change concurrently. */
 import test, {type ExecutionContext} from 'ava';
 import {execFileSync, spawn} from 'node:child_process';
 import {once} from 'node:events';
@@ -9,7 +9,7 @@ import {READINGS} from '../../../src/mirror/source.ts';
 import {type Draft} from '../../../src/mirror/store.ts';
 import {ScratchCopy, until} from '../../support/scratch-copy.ts';
 
-/** Calls `watch` with each draft of a file, which a scan makes between stat(2) and open(2). */
+/** Calls `watch` for each staged file, which a scan creates between stat(2) and open(2). */
 const watchDrafts = ({store}: ScratchCopy, watch: (draft: Draft) => void): void => {
 	const withDraft = store.withDraft.bind(store);
 	store.withDraft = async (kind, use) =>
@@ -19,7 +19,7 @@ const watchDrafts = ({store}: ScratchCopy, watch: (draft: Draft) => void): void 
 		});
 };
 
-test('a small file that changes under each reading is taken as it was; the next look finds it changed', async t => {
+test('snapshots a small file that changes during every read, and updates it in the next scan', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('hot', 'n');
 	copy.write('large', 'n'.repeat(5000));
@@ -31,19 +31,19 @@ test('a small file that changes under each reading is taken as it was; the next 
 			return write(bytes, offset);
 		};
 	});
-	t.like(await copy.scan(), {unsettled: 1, unreadable: 1});
+	t.like(await copy.scan(), {unstable: 1, unreadable: 1});
 	t.regex(copy.read('hot'), /^n+$/);
-	// More than a page may never have been as it was read.
+	// A read of more than one page is not atomic.
 	t.is(copy.read('large'), 'ENOENT');
 	isHot = false;
-	t.like(await copy.scan(), {unsettled: 0, unreadable: 0});
+	t.like(await copy.scan(), {unstable: 0, unreadable: 0});
 	t.deepEqual(copy.copied(), copy.original());
 });
 
-test('a look reads a file again that it has met empty under its temporary name', async t => {
+test('rereads a file that it first saw empty under its temporary name', async t => {
 	const copy = new ScratchCopy(t);
 	for (const name of ['a', 'b']) copy.write(name, '');
-	// In the order of the directory, which readdirSync does not keep.
+	// Use directory order, which readdirSync does not preserve.
 	const listing = fs.opendirSync(copy.tree);
 	const [temporary, final] = [listing.readSync()!.name, listing.readSync()!.name];
 	listing.closeSync();
@@ -59,14 +59,14 @@ test('a look reads a file again that it has met empty under its temporary name',
 });
 
 for (const [what, times, expected] of [
-	['once: the copy has the newest', 1, 'newest 1'],
-	['before each reading: the copy keeps the previous', Infinity, 'previous'],
+	['once: mirrors the newest', 1, 'newest 1'],
+	['before every read: retains the previous', Infinity, 'previous'],
 ] as const)
-	test(`a name is given to another symbolic link while it is read, ${what}`, async t => {
+	test(`handles a symbolic link that is replaced while it is read, ${what}`, async t => {
 		const copy = new ScratchCopy(t);
 		const replace = (target: string): void => {
 			fs.symlinkSync(target, copy.at('new'));
-			// The link keeps the inode number from being used again.
+			// The hard link prevents reuse of the inode number.
 			fs.linkSync(copy.at('new'), join(copy.tree, '..', target));
 			fs.renameSync(copy.at('new'), copy.at('link'));
 		};
@@ -82,20 +82,20 @@ for (const [what, times, expected] of [
 		t.is(scan.unreadable, times === 1 ? 0 : 1);
 	});
 
-/** A process that has ended and that its parent does not ask for: `net` in its directory can be opened, but not listed. */
+/** Creates a zombie and returns its /proc directory, in which `net` can be opened but not listed. */
 const endedProcess = async (t: ExecutionContext): Promise<string> => {
 	const parent = spawn('sh', ['-c', 'sleep 600 & echo $!; exec sleep 600']);
 	t.teardown(() => void parent.kill());
 	const [output] = (await once(parent.stdout, 'data')) as [Buffer];
 	const pid = Number(output.toString());
-	// A shell would ask for it.
+	// Wait for the exec, because the shell would reap the child.
 	await until('exec', () => fs.readFileSync(`/proc/${parent.pid}/comm`, 'latin1').startsWith('sleep'));
 	process.kill(pid);
 	await until('a zombie', () => fs.readFileSync(`/proc/${pid}/stat`, 'latin1').includes(') Z '));
 	return `/proc/${pid}`;
 };
 
-test('a directory that can not be listed is one unreadable name, and the look goes on', async t => {
+test('counts an unlistable directory as one unreadable name and continues', async t => {
 	const path = await endedProcess(t);
 	t.throws(() => fs.readdirSync(join(path, 'net')), {code: 'EINVAL'});
 	const copy = new ScratchCopy(t);
@@ -108,7 +108,7 @@ test('a directory that can not be listed is one unreadable name, and the look go
 	t.true(scan.unreadable > 0);
 });
 
-test('a look writes only what has changed, and the look after it finds nothing', async t => {
+test('writes only changed files, and finds nothing in the following scan', async t => {
 	const copy = new ScratchCopy(t);
 	for (const path of ['calm/a', 'busy/a', 'busy/b', 'busy/c']) copy.write(path, 'x');
 	copy.write('large', Buffer.alloc(3 << 20, 'content of a file. '));
@@ -128,7 +128,7 @@ test('a look writes only what has changed, and the look after it finds nothing',
 	t.like(copy.store, size);
 });
 
-test('a renamed directory is moved in the copy; its files are not read again', async t => {
+test('moves a renamed directory without rereading its files', async t => {
 	const copy = new ScratchCopy(t);
 	for (const path of ['old/a', 'old/sub/b', 'other/c']) copy.write(path, 'x');
 	await copy.scan();
@@ -141,7 +141,7 @@ test('a renamed directory is moved in the copy; its files are not read again', a
 	t.deepEqual(copy.copied(), copy.original());
 });
 
-test('wherever a scan is stopped, a new directory is whole or absent, and a renamed file has one of its names', async t => {
+test('leaves a new directory complete or absent, and a renamed file under some name, wherever it is stopped', async t => {
 	for (let steps = 0, isStopped = true; isStopped; steps++) {
 		const copy = new ScratchCopy(t);
 		for (const path of ['from/file', 'to/other']) copy.write(path, 'content');
@@ -152,7 +152,7 @@ test('wherever a scan is stopped, a new directory is whole or absent, and a rena
 		const look = async (scan: Scan) => scan.some(['from/file', 'to/file', 'new']);
 		isStopped = await copy.scan({mayGoOn: () => left-- > 0}, look).then(
 			() => false,
-			(error: unknown) => t.like(error, {why: 'stopped'}),
+			(error: unknown) => t.like(error, {reason: 'stopped'}),
 		);
 		t.true([copy.read('from/file'), copy.read('to/file')].includes('content'), `after ${steps} steps`);
 		t.deepEqual(
@@ -163,7 +163,7 @@ test('wherever a scan is stopped, a new directory is whole or absent, and a rena
 	}
 });
 
-test('a file that is renamed counts once towards the limit', async t => {
+test('counts a renamed file once towards the limit', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('a', 'x'.repeat(1000));
 	await copy.scan({limitBytes: 1000});
@@ -171,14 +171,14 @@ test('a file that is renamed counts once towards the limit', async t => {
 	await copy.scan({limitBytes: 1000});
 	t.deepEqual(copy.copied(), copy.original());
 	fs.appendFileSync(copy.at('b'), 'x');
-	t.like(await t.throwsAsync(copy.scan({limitBytes: 1000})), {why: 'too large'});
+	t.like(await t.throwsAsync(copy.scan({limitBytes: 1000})), {reason: 'too large'});
 	t.is(copy.read('b').length, 1000);
 	fs.truncateSync(copy.at('b'), 999);
 	fs.renameSync(copy.at('b'), copy.at('c'));
 	await t.throwsAsync(copy.scan({limitBytes: 1000, isTooLarge: true}), undefined, 'it is not measured again');
 });
 
-test('a tree that is deeper than a path can be long is copied and removed', async t => {
+test('mirrors and removes a tree deeper than PATH_MAX', async t => {
 	const copy = new ScratchCopy(t);
 	const name = 'n'.repeat(250);
 	execFileSync('bash', ['-ec', `for _ in {1..20}; do mkdir ${name}; cd ${name}; done; printf deep >f`], {
@@ -192,7 +192,7 @@ test('a tree that is deeper than a path can be long is copied and removed', asyn
 	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
 });
 
-test('wherever a scan is stopped, a directory that another one has replaced is the old or the new one', async t => {
+test('leaves a replaced directory either old or new, wherever it is stopped', async t => {
 	for (let steps = 0, isStopped = true; isStopped; steps++) {
 		const copy = new ScratchCopy(t);
 		copy.write('conf/key', 'old');
@@ -205,13 +205,13 @@ test('wherever a scan is stopped, a directory that another one has replaced is t
 		const look = async (scan: Scan) => scan.some(paths, new Set(paths));
 		isStopped = await copy.scan({mayGoOn: () => left-- > 0}, look).then(
 			() => false,
-			(error: unknown) => t.like(error, {why: 'stopped'}),
+			(error: unknown) => t.like(error, {reason: 'stopped'}),
 		);
 		t.regex(copy.read('conf/key'), isStopped ? /^(old|new)$/ : /^new$/, `after ${steps} steps`);
 	}
 });
 
-test('a directory that has left the way to a reported path stays until its own change is taken over', async t => {
+test('retains a moved ancestor of a reported path until its own change is applied', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('old/key', 'content');
 	await copy.scan();
@@ -222,7 +222,7 @@ test('a directory that has left the way to a reported path stays until its own c
 	t.deepEqual(copy.copied(), copy.original());
 });
 
-test('a file that changes under each reading does not get its new content with its old mode', async t => {
+test('never pairs the new content of an unstable file with its old mode', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('key', 'n');
 	fs.chmodSync(copy.at('key'), 0o644);
@@ -235,6 +235,6 @@ test('a file that changes under each reading does not get its new content with i
 			return write(bytes, offset);
 		};
 	});
-	t.like(await copy.scan(), {unsettled: 0, unreadable: 1});
+	t.like(await copy.scan(), {unstable: 0, unreadable: 1});
 	t.is(copy.read('key'), 'ENOENT');
 });

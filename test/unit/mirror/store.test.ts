@@ -1,4 +1,4 @@
-/** The copy on the disk: what a crash or a bad disk leaves is never read as a file. */
+/** The mirror on disk never serves data damaged by a crash or a bad disk. */
 import test from 'ava';
 import {execFileSync} from 'node:child_process';
 import * as fs from 'node:fs';
@@ -16,7 +16,7 @@ const flipBit = (path: string, name: typeof RECORD): void => {
 	setxattr(cstring(path), name, bytes.subarray(0, size));
 };
 
-test('the copy has only directories and regular files, for their owner alone', async t => {
+test('stores only directories and regular files, accessible to their owner alone', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('d/program', 'x');
 	fs.chmodSync(copy.at('d/program'), 0o4777);
@@ -32,7 +32,7 @@ test('the copy has only directories and regular files, for their owner alone', a
 	);
 });
 
-test('a killed process leaves drafts, and version 0.2.0 its index: the next one removes them, and keeps the tree', async t => {
+test('removes stale staged entries and the index of version 0.2.0, but not the tree', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('f', 'one');
 	await copy.scan();
@@ -46,12 +46,12 @@ test('a killed process leaves drafts, and version 0.2.0 its index: the next one 
 
 for (const [what, damage] of Object.entries({
 	'a changed byte': path => fs.writeFileSync(path, 'contenT'),
-	'a lost end': path => fs.truncateSync(path, 3),
-	'more bytes': path => fs.appendFileSync(path, '\0'),
+	'a truncated end': path => fs.truncateSync(path, 3),
+	'extra bytes': path => fs.appendFileSync(path, '\0'),
 	'a changed record': path => flipBit(path, RECORD),
 	'no record': path => void removexattr(cstring(path), RECORD),
 } satisfies Record<string, (path: string) => void>))
-	test(`a file with ${what} gives EIO until a look mends it; the others are read`, async t => {
+	test(`returns EIO only for a file with ${what}, until a scan repairs it`, async t => {
 		const copy = new ScratchCopy(t);
 		for (const name of ['damaged', 'other']) copy.write(name, 'content');
 		await copy.scan();
@@ -62,7 +62,7 @@ for (const [what, damage] of Object.entries({
 		t.deepEqual(copy.copied(), copy.original());
 	});
 
-test('a directory with a damaged record is copied anew; with damaged facts there is no copy', async t => {
+test('rebuilds a directory with a corrupt record, and the whole mirror with corrupt metadata', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('d/f', 'content');
 	await copy.scan();
@@ -76,7 +76,7 @@ test('a directory with a damaged record is copied anew; with damaged facts there
 	t.like(copy.view.facts(), {files: 3, bytes: 7});
 });
 
-test('a file that the disk has no room for leaves its previous version, and no draft', async t => {
+test('retains the previous version and leaves no staged file when the disk is full', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('f', 'one');
 	await copy.scan();
@@ -90,7 +90,7 @@ test('a file that the disk has no room for leaves its previous version, and no d
 	t.deepEqual(fs.readdirSync(copy.directory), ['tree']);
 });
 
-test("users' extended attributes are kept; more than the disk takes are marked as left out, never shown in part", async t => {
+test('mirrors user xattrs, and omits all of them if they do not fit', async t => {
 	const copy = new ScratchCopy(t);
 	copy.write('f', 'content');
 	const name = cstring('user.k');
@@ -101,14 +101,14 @@ test("users' extended attributes are kept; more than the disk takes are marked a
 	t.deepEqual(xattrs(), ['user.k=v']);
 	const fd = fs.openSync(copy.onDisk('f'), 'r');
 	t.teardown(() => fs.closeSync(fd));
-	// More than any filesystem takes.
+	// More than any filesystem can store.
 	setRecord(fd, {...recordAt(fd, '')!, xattrs: [{name, value: Buffer.alloc(XATTR_SIZE_MAX)}]});
 	t.is(xattrs(), undefined);
 	t.is(copy.read('f'), 'content');
 });
 
-test("a first copy is made however little room the root's extended attributes leave for its facts", async t => {
-	// ext4 has one block for all of them.
+test('creates the first mirror however little space the xattrs of the root leave for the metadata', async t => {
+	// ext4 has one block for all xattrs of a file.
 	for (let bytes = 3500; bytes <= 3900; bytes += 100) {
 		const copy = new ScratchCopy(t);
 		t.is(setxattr(cstring(copy.tree), cstring('user.k'), Buffer.alloc(bytes)), 0);
