@@ -81,6 +81,6 @@ nativeTest(NEEDS, 'removes files and directories that GlusterFS resurrects', asy
 		t.is(await host.shell('ls -A /var/lib/hekafs/bricks/*/.hekafs | grep returned || true'), '');
 	}
 	const logs = servers.map(host => cluster.outputOf(host)).join('');
-	t.regex(logs, /heal: removed again .*: d\/removed\n/);
-	t.regex(logs, /heal: removed again .*: d\/g\.new\n/);
+	t.regex(logs, /heal: removed a file .*: d\/removed\n/);
+	t.regex(logs, /heal: removed a file .*: d\/g\.new\n/);
 });
