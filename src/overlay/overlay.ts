@@ -453,10 +453,7 @@ class MountedOverlay implements Overlay {
 	async leave(limitMs: number): Promise<LeftOverlay | undefined> {
 		const session = await this.#session.leave(limitMs);
 		if (session === undefined) return undefined;
-		const records = recordsOfTables(this.#state, this.#tables);
-		if (records !== undefined) return {session, ...records};
-		this.goOn({session});
-		return undefined;
+		return {session, ...recordsOfTables(this.#state, this.#tables)};
 	}
 
 	goOn(left?: Pick<LeftOverlay, 'session'>): void {

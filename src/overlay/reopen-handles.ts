@@ -106,8 +106,6 @@ export class Bindings {
 		const handle = this.#handles.pin(fh);
 		if (handle === undefined) return -EBADF;
 		try {
-			// The handle could get no descriptor.
-			if (handle.fd < -1) return handle.fd;
 			if (handle.generation === generation || handle.kind === 'text') return use(handle);
 			const fd = this.#rebind(handle, generation);
 			return fd < 0 ? notReady(fd) : use({...handle, fd, generation});
@@ -130,9 +128,7 @@ export class Bindings {
 
 	/** Does what close(2) does for the filesystem below, but keeps the handle open. @returns 0 or a negative errno */
 	flush(fh: number, generation: number): number {
-		// Closing the descriptor makes a FUSE mount flush the file. The file stays open in a socket, whose end causes no flush.
-		const spare = this.#root.isFuse ? this.#handles.park(fh, generation) : -1;
-		return spare < 0 ? this.withHandle(fh, generation, ({fd}) => flush(fd)) : close(spare);
+		return this.withHandle(fh, generation, ({fd}) => flush(fd));
 	}
 
 	/** Runs `use`, then unpins the handle. */

@@ -78,7 +78,7 @@ export const overlayOfKilled = (
 	renumber(handleBuffers, fd => remains.descriptor(fd));
 	const handles = recordsOf(handleBuffers);
 	const device = sessionOfKilled(remains, session);
-	if (handles === undefined || device === undefined) return 'there is no room for its descriptors';
+	if (device === undefined) return 'there is no room for its descriptors';
 	const isStaging = new StagingTable(readTable(remains, tables.staging, HEAD_BYTES)).any;
 	const staged = isStaging ? stagedRecordsOf(readTable(remains, tables.staging), handles) : [];
 	const cells = readUsed(remains, tables.nodes, usedNodeBytes);

@@ -26,7 +26,6 @@ import {
 	NEXT,
 	OPENER,
 	ownerOf,
-	PARKED,
 	readHandle,
 	SEQUENCE,
 	SINCE,
@@ -34,7 +33,6 @@ import {
 	SLOT_MASK,
 	STATE,
 	STATE_OPEN,
-	unparkHandle,
 	UNKNOWN_UID,
 	UNTOUCHED,
 	USED,
@@ -87,23 +85,20 @@ export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): 
 		if (!isOpen || cells[at + DESCRIPTOR]! < 0) continue;
 		const fd = take(cells[at + DESCRIPTOR]!);
 		cells[at + DESCRIPTOR] = Math.max(fd, -1);
-		if (fd < 0) cells.fill(0, at + PARKED, at + PARKED + 1).fill(0, at + GENERATION, at + GENERATION + 1);
+		if (fd < 0) cells[at + GENERATION] = 0;
 	}
 };
 
 /**
  * All open handles, without the names that directories have given: a listing goes on by its position. Nobody may use the table meanwhile.
- * @returns undefined when a file that waits in a socket gets no descriptor
  */
-export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] | undefined => {
+export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] => {
 	const cells = new Int32Array(buffers.handles);
 	const texts = new Slab(buffers.texts);
 	const records: HandleRecord[] = [];
 	for (let at = WORDS; at < cells[UNTOUCHED]! * WORDS; at += WORDS) {
 		if (cells[at + STATE] !== STATE_OPEN || cells[at + KIND] === HANDLE_KINDS.retired) continue;
-		const fd = unparkHandle(cells, at);
-		if (fd < -1) return undefined;
-		const handle = {...readHandle(cells, at), fd};
+		const handle = readHandle(cells, at);
 		const block = cells[at + BLOCK]!;
 		const bytes = Buffer.from(block === 0 ? [] : texts.view(block, cells[at + LENGTH]!));
 		const {via, ranges} = decodeLocks(handle.kind === 'lock' ? bytes : Buffer.alloc(0));
@@ -186,14 +181,12 @@ export interface LeftOverlay {
 
 /**
  * The tables, while no request is served.
- * @returns undefined when there is no room for a descriptor of a file that waits in a socket
  */
 export const recordsOfTables = (
 	state: SharedState,
 	{inodes, ring, writes, root}: Tables,
-): Omit<LeftOverlay, 'session'> | undefined => {
+): Omit<LeftOverlay, 'session'> => {
 	const handles = recordsOf(state);
-	if (handles === undefined) return undefined;
 	// Their writes so far are recorded now: the next process counts anew.
 	const recorder = new Recorder(ring, inodes, writes);
 	for (const {fh, nodeid} of handles) recorder.closed(nodeid, fh);

@@ -1,6 +1,4 @@
 /** The layout of open handles in shared memory. */
-import {close} from '../../posix/files.ts';
-import {park, unpark} from '../../posix/sockets.ts';
 
 export const HANDLE_KINDS = {
 	file: 1,
@@ -22,7 +20,7 @@ const KIND_NAMES = [
 	'retired',
 ] as const satisfies readonly HandleKind[];
 
-export const WORDS = 21;
+export const WORDS = 20;
 export const STATE = 0;
 export const SEQUENCE = 1;
 export const KIND = 2;
@@ -39,18 +37,16 @@ export const BLOCK = 11;
 export const LENGTH = 12;
 /** Next handle in the node's hash chain, or in the free list. */
 export const NEXT = 13;
-/** 1: a socket keeps the file open, and its descriptor stands here (src/posix/sockets.ts). */
-export const PARKED = 14;
 /** The epoch of connections since which all bricks know the handle's locks (held-locks.ts). */
-export const SINCE = 15;
+export const SINCE = 14;
 /** A lock word, held while the handle's locks change. */
-export const LOCKING = 16;
+export const LOCKING = 15;
 /** The request that got a lock last. */
-export const LOCKED_BY = 17;
+export const LOCKED_BY = 16;
 /** For `hfs_config locks`: the thread that opened the file, and the process and user that got a lock last. */
-export const OPENER = 18;
-export const LOCKER_PID = 19;
-export const LOCKER_UID = 20;
+export const OPENER = 17;
+export const LOCKER_PID = 18;
+export const LOCKER_UID = 19;
 
 /** (uid_t) -1, which no user has. */
 export const UNKNOWN_UID = 0xffff_ffff;
@@ -118,7 +114,7 @@ export interface Handle {
 	readonly fh: number;
 	readonly kind: HandleKind;
 	readonly nodeid: number;
-	/** -1 for a text, and for a file that was opened without asking the backing; another negative errno: no descriptor was free. */
+	/** -1 for a text, and for a file that was opened without asking the backing. */
 	readonly fd: number;
 	/** The mount that the descriptor belongs to. */
 	readonly generation: number;
@@ -168,35 +164,10 @@ export const writeHandle = (
 	cells[at + FLOCK] = 0;
 	cells[at + BLOCK] = block;
 	cells[at + LENGTH] = length;
-	cells[at + PARKED] = 0;
 	cells[at + SINCE] = 0;
 	cells[at + OPENER] = 0;
 	cells[at + LOCKER_PID] = 0;
 	cells[at + LOCKER_UID] = UNKNOWN_UID;
-};
-
-/** Moves the file of an idle open handle into a socket, which keeps it open. @returns as `HandleTable.park` */
-export const parkHandle = (cells: Int32Array, at: number, generation: number): number => {
-	const fd = cells[at + DESCRIPTOR]!;
-	const isFree = cells[at + PINS] === 0 && cells[at + FLOCK] === 0;
-	if (!isFree || cells[at + PARKED] === 1 || cells[at + GENERATION] !== generation || fd < 0) return -1;
-	const socket = park(fd);
-	if (socket < 0) return -1;
-	cells[at + DESCRIPTOR] = socket;
-	cells[at + PARKED] = 1;
-	return fd;
-};
-
-/** Gives the file a descriptor again, if a socket keeps it open. @returns the descriptor, or a negative errno */
-export const unparkHandle = (cells: Int32Array, at: number): number => {
-	const descriptor = cells[at + DESCRIPTOR]!;
-	if (cells[at + PARKED] === 0) return descriptor;
-	const fd = unpark(descriptor);
-	if (fd < 0) return fd;
-	close(descriptor);
-	cells[at + DESCRIPTOR] = fd;
-	cells[at + PARKED] = 0;
-	return fd;
 };
 
 /**

@@ -18,7 +18,6 @@ import {
 	NEXT,
 	NODE,
 	openHandlesOf,
-	parkHandle,
 	PINS,
 	readHandle,
 	SEQUENCE,
@@ -28,7 +27,6 @@ import {
 	STATE_CLOSING,
 	STATE_FREE,
 	STATE_OPEN,
-	unparkHandle,
 	UNTOUCHED,
 	USED,
 	WORDS,
@@ -122,18 +120,6 @@ export class HandleTable {
 			if (at === 0) return -1;
 			this.#cells[at + STATE] = STATE_CLOSING;
 			return this.#freeIfDone(at);
-		});
-	}
-
-	/**
-	 * To be called when the client has closed the file, and will hardly use it again: the file stays open without a descriptor until the
-	 * handle is pinned.
-	 * @returns a descriptor that the caller must close now, which makes the backing flush the file; -1: not parked, as while in use
-	 */
-	park(fh: number, generation: number): number {
-		return this.#lock.run(() => {
-			const at = this.#slot(fh);
-			return at === 0 ? -1 : parkHandle(this.#cells, at, generation);
 		});
 	}
 
@@ -283,7 +269,7 @@ export class HandleTable {
 	#pin(at = 0): Handle | undefined {
 		if (at === 0) return undefined;
 		this.#cells[at + PINS] = this.#cells[at + PINS]! + 1;
-		return {...readHandle(this.#cells, at), fd: unparkHandle(this.#cells, at)};
+		return readHandle(this.#cells, at);
 	}
 
 	#openWith(handle: NewHandle, bytes: Uint8Array): number {

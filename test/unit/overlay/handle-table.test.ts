@@ -1,5 +1,4 @@
 /** Open handles: numbers, pins, owners, texts, what happens to old descriptors. */
-import fs from 'node:fs';
 import test from 'ava';
 import {
 	SLOT_BITS,
@@ -8,10 +7,7 @@ import {
 	type NewHandle,
 } from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {close, O, openat} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 
 const createBuffers = (capacity = 64): HandleBuffers => ({
 	handles: createHandleCells(capacity),
@@ -84,33 +80,6 @@ test('a rebound handle keeps its number; the old descriptor is given out once, a
 	table.unpin(fh);
 	t.deepEqual(table.takeAll(2), [6]);
 	t.is(table.used, 0);
-});
-
-test('a parked handle gets a descriptor when somebody uses it; one that is in use or holds a lock is not parked', t => {
-	const buffers = createBuffers();
-	const table = new HandleTable(buffers);
-	const held = new HeldLocks(buffers);
-	const fd = openat(AT_FDCWD, cstring('/proc/self/status'), O.RDONLY | O.CLOEXEC);
-	const ino = fs.fstatSync(fd).ino;
-	const fh = table.open(file(fd));
-	table.pin(fh);
-	t.is(table.park(fh, 1), -1);
-	held.setFlock(fh, 2);
-	table.unpin(fh);
-	t.is(table.park(fh, 1), -1);
-	held.setFlock(fh, 0);
-	t.is(table.park(fh, 2), -1, 'of another generation');
-	t.is(table.park(fh, 1), fd);
-	close(fd);
-	t.is(table.park(fh, 1), -1, 'parked already');
-
-	const handle = table.pin(fh)!;
-	t.is(fs.fstatSync(handle.fd).ino, ino);
-	table.unpin(fh);
-	t.is(table.pin(fh)?.fd, handle.fd);
-	table.unpin(fh);
-	t.is(table.close(fh), handle.fd);
-	close(handle.fd);
 });
 
 test('texts are fixed at open and read in pieces', t => {

@@ -103,7 +103,7 @@ test('a handle keeps its number, whichever that is', t => {
 	const state = createSharedState(createGateBuffer(), 64);
 	const file = {kind: 'file', nodeid: 5, fd: -1, generation: 1, flags: 0} as const;
 	openTables(state).handles.open(file);
-	const [record] = recordsOf(state)!;
+	const [record] = recordsOf(state);
 	for (const sequence of [0, 1, 2]) {
 		const next = createSharedState(createGateBuffer(), 64);
 		const fh = (sequence << SLOT_BITS) | 1;

@@ -22,7 +22,7 @@ const setUp = () => {
 
 /** As it comes to the next process. */
 const passOn = (before: ReturnType<typeof setUp>): ReturnType<typeof setUp> => {
-	const records = recordsOfTables(before.state, before.tables)!;
+	const records = recordsOfTables(before.state, before.tables);
 	const session = {fd: 3, connection: 1, waiting: []};
 	const left = JSON.parse(JSON.stringify({session, ...records})) as LeftOverlay;
 	const after = setUp();
