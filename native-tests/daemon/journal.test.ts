@@ -144,26 +144,13 @@ nativeTest(NEEDS, '--follow tells what comes', async t => {
 	);
 });
 
-nativeTest(NEEDS, 'a version goes with its file through a rename, and no copy takes it along', async t => {
+nativeTest(NEEDS, '.hekafs/version shows the version vector after a change', async t => {
 	await using daemon = new LocalDaemon();
 	await daemon.start();
-	const version = async (name: string): Promise<string> =>
-		(await daemon.shell(`getfattr --only-values -n user.hekafs.version "$1"/${name}`)).stdout;
-	await daemon.shell('echo 1 > "$1"/a && setfattr -n user.own -v kept "$1"/a');
-	await waitFor(async () => (await version('a')).includes(':'), {what: 'a version'});
-	const first = await version('a');
-	await daemon.shell('mv "$1"/a "$1"/b');
-	await waitFor(async () => (await version('b')) > first, {what: 'a later version'});
-	t.regex((await daemon.shell('cat "$1"/.hekafs/version')).stdout, /^[0-9a-f-]{36}:\d+\n$/);
-	const copies = `${daemon.directory}/copies`;
-	mkdirSync(copies);
-	const copied = await daemon.shell(
-		`cp -a "$1"/b ${copies}/cp && tar -C "$1" --xattrs -cf - b | tar -C ${copies} --xattrs -xf - && getfattr -d ${copies}/cp ${copies}/b`,
-	);
-	t.is(copied.exitCode, 0, copied.stderr);
-	t.is(copied.stdout.match(/user\.own/g)?.length, 2);
-	t.false(copied.stdout.includes('hekafs.version'));
-	t.not((await daemon.shell('setfattr -n user.hekafs.version -v 1 "$1"/b')).exitCode, 0);
+	const version = async (): Promise<string> => (await daemon.shell('cat "$1"/.hekafs/version')).stdout;
+	await daemon.shell('echo 1 > "$1"/a');
+	await waitFor(async () => (await version()).includes(':'), {what: 'a version'});
+	t.regex(await version(), /^[0-9a-f-]{36}:\d+\n$/);
 });
 
 nativeTest(NEEDS, 'the journal is out of reach through the overlay, for root too', async t => {

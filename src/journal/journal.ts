@@ -10,7 +10,6 @@ import {JournalKeeper} from './writer.ts';
 import {chosenLines, isChosen, linesOfNode, type LogLine, type LogQuery, mergeLines} from './log.ts';
 import {type JournalFiles, type JournalNode, type JournalOverlay, whenReadable} from './ports.ts';
 import {formatVector} from './vector.ts';
-import {FileVersions} from './versions.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {repeat} from '../util/repeat.ts';
 
@@ -63,7 +62,8 @@ export interface JournalFigures {
 export class Journal {
 	readonly #o: JournalOptions;
 	readonly #history: HistoryKeeper;
-	readonly #versions = new FileVersions();
+	/** The highest counter seen from each node. */
+	readonly #vector = new Map<NodeUuid, number>();
 	readonly #keeper: JournalKeeper;
 	readonly #follower: JournalFollower;
 	readonly #gaps = new Gaps();
@@ -104,13 +104,13 @@ export class Journal {
 
 	/** The version of the whole filesystem, as far as it is known here: one line. */
 	get version(): string {
-		return formatVector(this.#versions.all);
+		return formatVector(this.#vector);
 	}
 
 	/** For the metrics. */
 	get figures(): JournalFigures {
 		return {
-			counters: this.#versions.all,
+			counters: this.#vector,
 			waiting: this.#keeper.waiting,
 			dropped: this.#o.overlay()?.records.dropped ?? 0,
 		};
@@ -290,7 +290,7 @@ export class Journal {
 	}
 
 	#othersSeen(): ReadonlyMap<NodeUuid, number> {
-		return new Map([...this.#versions.all].filter(([node]) => node !== this.#o.node.self));
+		return new Map([...this.#vector].filter(([node]) => node !== this.#o.node.self));
 	}
 
 	#read(node: NodeUuid, entries: readonly SegmentItem[]): void {
@@ -307,28 +307,10 @@ export class Journal {
 	}
 
 	#learn(node: NodeUuid, records: readonly JournalRecord[]): void {
-		const changed = new Set<string>();
 		for (const record of records) {
-			const ino = this.#versions.apply(node, record);
-			if (ino !== undefined) changed.add(ino);
+			this.#vector.set(node, Math.max(record.counter, this.#vector.get(node) ?? 0));
 			for (const listener of this.#listeners) listener({kind: 'record', node, timeMs: record.timeMs, record});
 		}
-		this.#publish(changed);
 		this.#o.onRecords?.(node, records, this.#follower.isCaughtUp);
-	}
-
-	/** @param isAnew whether the table was just cleared: what does not fit now has no version for users */
-	#publish(inos: Iterable<string>, isAnew = false): void {
-		const table = this.#o.overlay()?.versions;
-		if (table === undefined) return;
-		for (const ino of inos) {
-			const version = this.#versions.of(ino);
-			if (version === undefined || table.set(BigInt(`0x${ino}`), formatVector(version))) continue;
-			// The table is full of files whose versions are no longer kept.
-			if (isAnew) return;
-			table.clear();
-			this.#publish(this.#versions.inos, true);
-			return;
-		}
 	}
 }

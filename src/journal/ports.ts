@@ -16,7 +16,7 @@ export interface JournalNode {
 	paced(pace: Pace): () => Pace;
 }
 
-/** Described in src/overlay/tables/: the ring of records that requests leave, and the table of the files' versions. */
+/** Described in src/overlay/tables/: the ring of records that requests leave. */
 export interface JournalOverlay {
 	readonly records: {
 		readonly counter: number;
@@ -28,7 +28,6 @@ export interface JournalOverlay {
 		untilPushed(): Promise<void>;
 		untilAsked(question: number): Promise<void>;
 	};
-	readonly versions: {set(ino: bigint, version: string): boolean; clear(): void};
 }
 
 /** The calls that the journal and the history make in a mount. */

@@ -31,7 +31,6 @@ import {Recorder} from './recorder.ts';
 import {type ControlWord, isVirtualNode} from './virtual/sentinels.ts';
 import {type Tables} from './shared-state.ts';
 import {Sources} from './validation/read-content.ts';
-import {withVersions} from './tables/version-table.ts';
 import {VirtualFiles, withVirtual} from './virtual/virtual-files.ts';
 import {type Listeners, withChanges} from './stages/change-events.ts';
 import {isEchoingRename, withEcho} from './stages/inotify-replay.ts';
@@ -68,7 +67,7 @@ type Stage = (next: FilesystemOps) => FilesystemOps;
 /** The operations of one thread. A request passes the stages from top to bottom. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, freshness, onControl} = options;
-	const {inodes, handles, root, board, told, versions} = tables;
+	const {inodes, handles, root, board, told} = tables;
 	const parts = partsOf(options);
 	const {ctx, inoOf} = parts;
 	const {guard} = ctx;
@@ -89,8 +88,6 @@ export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 		next => withRenameFlags(next, root),
 		// Validators check a file's new content before it goes further.
 		next => withValidationIfWanted(next, options, ctx),
-		// A file's version is an extended attribute that the backing does not have.
-		next => withVersions(next, tables.inoOf, versions),
 		// Without a quorum, reads come from this node's copy.
 		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory)), root),
 		// The caches, the journal and the copy hear of each change before the client does.

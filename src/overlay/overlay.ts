@@ -27,7 +27,6 @@ import {type LocksAre} from './generations/root-protocol.ts';
 import {listLocks, type LocalLock} from './locks/list-locks.ts';
 import {SENTINELS} from './virtual/sentinels.ts';
 import {createSharedState, openTables, type SharedState, type Tables} from './shared-state.ts';
-import {type VersionTable} from './tables/version-table.ts';
 import {VirtualPin} from './virtual/virtual-pin.ts';
 import {type EchoOverlay, type KnownFile} from '../inotify/replay.ts';
 import {admitEcho} from './stages/inotify-replay.ts';
@@ -207,9 +206,8 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	expect(wanted: boolean): void;
 	/** From now on, validates new content of files whose paths match one of these patterns. */
 	validate(patterns: readonly string[]): void;
-	/** Records that the requests leave for the journal, and the versions of files that the journal publishes. */
+	/** Records that the requests leave for the journal. */
 	readonly records: JournalRing;
-	readonly versions: VersionTable;
 	stats(): OverlayStats;
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
@@ -263,7 +261,6 @@ class MountedOverlay implements Overlay {
 	readonly mountpoint: string;
 	readonly places: OverlayPlaces;
 	readonly records: JournalRing;
-	readonly versions: VersionTable;
 	readonly changed: SharedArrayBuffer;
 	readonly #session: Session;
 	readonly #state: SharedState;
@@ -300,7 +297,6 @@ class MountedOverlay implements Overlay {
 		this.#tables = parts.tables;
 		this.#root = parts.tables.root;
 		this.records = parts.tables.ring;
-		this.versions = parts.tables.versions;
 		this.changed = parts.state.changed;
 		this.#deadlineMs = parts.deadlineMs;
 		this.#copyDirectory = parts.copyDirectory;

@@ -23,7 +23,6 @@ import {createStagingCells, StagingTable} from './tables/staging-table.ts';
 import {LateOpens} from './caches/late-opens.ts';
 import {createLeftCells, RenamedAway} from './tables/recent-renames.ts';
 import {createToldCells, CachedAttributes} from './caches/memory-opens.ts';
-import {createVersionBuffers, VersionTable} from './tables/version-table.ts';
 import {createWriteCounts, WriteCounts} from './tables/write-counts.ts';
 
 /** Inodes that the kernel may reference at a time; more give ENFILE. Untouched memory costs nothing. */
@@ -46,8 +45,6 @@ export interface SharedState {
 	readonly board: SharedArrayBuffer;
 	readonly ring: SharedArrayBuffer;
 	readonly writes: SharedArrayBuffer;
-	readonly versions: SharedArrayBuffer;
-	readonly versionTexts: SharedArrayBuffer;
 	/** Changes by this node's users, for the copy's follower. */
 	readonly changed: SharedArrayBuffer;
 	readonly freshness: SharedArrayBuffer;
@@ -77,7 +74,6 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	board: createBoardBuffer(SENTINELS.length),
 	ring: createRingBuffer(RING_BYTES),
 	writes: createWriteCounts(),
-	...createVersionBuffers(),
 	changed: createChangedRing(),
 	freshness: createFreshnessCells(),
 	listings: createListingCells(),
@@ -105,7 +101,6 @@ export interface Tables {
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly ring: JournalRing;
 	readonly writes: WriteCounts;
-	readonly versions: VersionTable;
 	readonly changed: ChangedRing;
 	readonly listings: Listings;
 	readonly told: CachedAttributes;
@@ -136,7 +131,6 @@ export const openTables = (state: SharedState): Tables => {
 		inoOf,
 		ring: new JournalRing(state.ring),
 		writes: new WriteCounts(state.writes),
-		versions: new VersionTable(state),
 		changed: new ChangedRing(state.changed),
 		listings: new Listings(state.listings),
 		told: new CachedAttributes(state.told),

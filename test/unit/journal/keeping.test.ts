@@ -1,6 +1,5 @@
 /** Writing and reading journals: nothing is lost by a failing append, nothing is told twice, gaps are shown. */
 import test from 'ava';
-import {FileVersions} from '../../../src/journal/versions.ts';
 import {JournalFollower} from '../../../src/journal/follower.ts';
 import {JournalKeeper} from '../../../src/journal/writer.ts';
 import {
@@ -406,17 +405,4 @@ test('a line as JSON has no byte that could mislead a reader', t => {
 	t.is(lineAsJson({kind: 'record', node: NODE, timeMs: 0, record: named}, names)['command'], '\\x1b[1A');
 	t.like(lineAsJson({kind: 'missing', node: NODE, timeMs: 0, from: 1, to: 2}, names), {from: 1, to: 2});
 	t.is(lineAsJson({kind: 'cut-off', node: NODE, timeMs: 0}, names)['kind'], 'cut-off');
-});
-
-test('versions: each node counts for itself, in whatever order journals are read', t => {
-	const versions = new FileVersions();
-	const after = stateOf();
-	t.is(versions.apply(NODE, recordOf(5, {after})), after.ino);
-	t.is(versions.apply(uuidOf(2), recordOf(3, {after})), after.ino);
-	t.is(versions.apply(NODE, recordOf(6)), undefined);
-	t.is(versions.apply(NODE, recordOf(7, {after, errno: 5})), undefined);
-	t.deepEqual(versions.of(after.ino), new Map([[NODE, 5], [uuidOf(2), 3]])); // prettier-ignore
-	t.deepEqual(versions.all, new Map([[NODE, 7], [uuidOf(2), 3]])); // prettier-ignore
-	versions.apply(uuidOf(3), recordOf(1, {after, operation: 'create'}));
-	t.deepEqual(versions.of(after.ino), new Map([[NODE, 5], [uuidOf(2), 3], [uuidOf(3), 1]])); // prettier-ignore
 });

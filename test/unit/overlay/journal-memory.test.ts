@@ -1,8 +1,7 @@
-/** The journal's shared memory: the ring, the counts of writes, the versions of files. */
+/** The journal's shared memory: the ring, the counts of writes. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
-import {createVersionBuffers, VERSIONS_MAX, VersionTable} from '../../../src/overlay/tables/version-table.ts';
 import {createWriteCounts, WriteCounts} from '../../../src/overlay/tables/write-counts.ts';
 
 const RING_URL = new URL('../../../src/overlay/tables/journal-ring.js', import.meta.url).href;
@@ -119,25 +118,6 @@ test('writes of a handle are counted until they are taken', t => {
 	t.false(counts.add(5, 2 ** 31, {uid: 0, pid: 8}));
 	t.deepEqual(counts.take(5), {count: 2, bytes: 2 ** 31 + 10, uid: 4_000_000_000, pid: 7});
 	t.is(counts.take(5), undefined);
-});
-
-test('versions are found by inode number, 64 bits of it, and make room', t => {
-	const buffers = createVersionBuffers();
-	const table = new VersionTable(buffers);
-	const reader = new VersionTable(buffers);
-	t.is(reader.get(1n), undefined);
-	t.true(table.set(2n ** 64n - 1n, 'one'));
-	t.true(table.set(2n ** 32n - 1n, 'two'));
-	t.true(table.set(2n ** 64n - 1n, 'three'));
-	t.is(reader.get(2n ** 64n - 1n)?.toString(), 'three');
-	t.is(reader.get(2n ** 32n - 1n)?.toString(), 'two');
-	let set = 2;
-	while (table.set(BigInt(set + 10), 'x')) set++;
-	t.is(set, VERSIONS_MAX);
-	table.clear();
-	t.is(reader.get(2n ** 64n - 1n), undefined);
-	t.true(table.set(1n, 'again'));
-	t.is(reader.get(1n)?.toString(), 'again');
 });
 
 test.serial('writes that another thread takes while they are counted have their own writer', t => {
