@@ -1,6 +1,6 @@
 /**
  * A program for the tests: mounts an overlay over a local directory and obeys commands on standard input, one JSON value
- * per line: `{"do": "open" | "refuse" | "switch" | "degrade" | "switchTo" | "detach" | "publish" | "fileChanged" | "nameChanged" |
+ * per line: `{"do": "open" | "refuse" | "switch" | "degrade" | "switchTo" | "detach" | "publish" |
  * "repeat" | "stats" | "unmount"}`.
  * Each is answered by one line on standard output.
  */
@@ -17,8 +17,6 @@ interface Command {
 	readonly do: string;
 	readonly generation?: number;
 	readonly path?: string;
-	readonly ino?: string;
-	readonly name?: string;
 	readonly acts?: readonly Act[];
 	readonly texts?: Readonly<Record<string, string>>;
 }
@@ -81,10 +79,6 @@ const obey = async (command: Command): Promise<unknown> => {
 			overlay.publish(command.texts ?? {});
 			return;
 		}
-		case 'fileChanged':
-			return overlay.fileChanged(BigInt(command.ino ?? 0));
-		case 'nameChanged':
-			return overlay.nameChanged(BigInt(command.ino ?? 0), Buffer.from(command.name ?? ''));
 		case 'repeat':
 			repeater ??= new Repeater(mountpoint, pid => overlay.admitEcho(pid));
 			return repeater.tell(command.acts ?? []);

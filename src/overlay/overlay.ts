@@ -14,11 +14,9 @@ import {CopyView} from '../mirror/reader.ts';
 import {copyGeneration, copyOf, type CurrentRoot} from './tables/current-root.ts';
 import {type Deadlines, deadlinesByOpcode} from './deadlines.ts';
 import {DIRECTORIES_MAX} from './tables/directory-fds.ts';
-import {noteNameMade} from './caches/freshness.ts';
 import {GenerationRoot, NextRoot} from './generations/generation-root.ts';
 import {HANDLES_MAX} from './tables/handle-layout.ts';
 import {S_IFDIR} from './tables/identity.ts';
-import {ROOT_NODE} from './tables/inode-layout.ts';
 import {pathOf} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type OverlayPlaces, placesOfTables} from './handover/recovered-state.ts';
@@ -187,14 +185,6 @@ export interface Overlay extends EchoOverlay, AsyncDisposable {
 	detach(): void;
 	/** Sets the texts of the sentinels, by name; a missing name gets an empty text. The gate decides which sentinels exist. */
 	publish(texts: Readonly<Record<string, string>>): void;
-	/**
-	 * Makes the kernel drop its cached pages and attributes of a file. The backing must show the change already.
-	 * @param ino inode number in the backing
-	 * @returns false when the kernel had nothing cached
-	 */
-	fileChanged(ino: bigint): Promise<boolean>;
-	/** Makes the kernel drop its dentry for a name that was added, removed or replaced. Parameters and result as for `fileChanged`. */
-	nameChanged(directoryIno: bigint, name: Uint8Array): Promise<boolean>;
 	/** To be called with what other nodes have changed. */
 	learn(records: readonly JournalRecord[]): void;
 	/** Starts the thread of the next generation, ahead of a change of the server set. Resolves when the thread is ready. */
@@ -411,17 +401,6 @@ class MountedOverlay implements Overlay {
 		this.#next.expect(wanted);
 	}
 
-	async fileChanged(ino: bigint): Promise<boolean> {
-		const nodeid = this.#nodeOf(ino);
-		return nodeid !== 0 && this.#session.notifier.invalInode(nodeid, 0n, 0n);
-	}
-
-	async nameChanged(directoryIno: bigint, name: Uint8Array): Promise<boolean> {
-		noteNameMade(this.#state.freshness);
-		const nodeid = this.#nodeOf(directoryIno);
-		return nodeid !== 0 && this.#session.notifier.invalEntry(nodeid, name);
-	}
-
 	stats(): OverlayStats {
 		return {
 			...this.#session.stats(),
@@ -476,11 +455,6 @@ class MountedOverlay implements Overlay {
 
 	[Symbol.asyncDispose](): Promise<void> {
 		return this.unmount();
-	}
-
-	/** @returns 0 when the kernel does not know the file */
-	#nodeOf(ino: bigint): number {
-		return ino === this.#root.ino ? ROOT_NODE : this.#tables.inodes.findNumber(ino);
 	}
 }
 

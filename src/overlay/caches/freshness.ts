@@ -40,11 +40,6 @@ const NAMES_MS = 1000;
 export const createFreshnessCells = (): SharedArrayBuffer =>
 	new SharedArrayBuffer((HEADER + NOTES) * Int32Array.BYTES_PER_ELEMENT);
 
-/** To be called when a name that was absent may exist, without a lock. @param buffer of `createFreshnessCells` */
-export const noteNameMade = (buffer: SharedArrayBuffer): void => {
-	Atomics.add(new Int32Array(buffer), MADE, 1);
-};
-
 export interface FreshnessParts {
 	/** Whether other nodes can change the backing. */
 	readonly isShared: () => boolean;
