@@ -28,6 +28,35 @@ const LAYERS = [
 	'util',
 ];
 
+/** The files and subfolders of src/overlay/, top to bottom: each imports only those below it. */
+const OVERLAY_LAYERS = [
+	'overlay.ts',
+	'mountpoint.ts',
+	'serving-thread.ts',
+	'filesystem.ts',
+	'worker-protocol.ts',
+	'handover',
+	'generations',
+	'shared-state.ts',
+	'stages',
+	'validation',
+	'passthrough',
+	'recorder.ts',
+	'context.ts',
+	'virtual',
+	'reopen-handles.ts',
+	'locks',
+	'set-ids.ts',
+	'inode-resolver.ts',
+	'caches',
+	'guard.ts',
+	'tables',
+	'deadlines.ts',
+	'mutating.ts',
+	'as-caller.ts',
+	'proc-fd.ts',
+];
+
 /** Package → the folders or files of src/ that may import it. All may import `debug`. */
 const HOMES = {
 	'cli-progress': ['cli'],
@@ -77,6 +106,27 @@ const importsOf = place => {
 			...packages,
 		],
 		`src/${folder}/ imports only the folders below it in LAYERS, and the packages that HOMES gives it.`,
+	);
+};
+
+/** Builds the import rule for one entry of OVERLAY_LAYERS. */
+const overlayImportRule = (layer, index) => {
+	const isFile = layer.endsWith('.ts');
+	const [overlay, src] = isFile ? ['.', '..'] : ['..', '../..'];
+	return importsOnly(
+		`src/overlay/${isFile ? layer : `${layer}/**`}`,
+		[
+			...(isFile ? [] : ['./*.ts']),
+			...OVERLAY_LAYERS.slice(index + 1).map(
+				lower => `${overlay}/${lower.endsWith('.ts') ? lower : `${lower}/*.ts`}`,
+			),
+			`${src}/*.ts`,
+			...LAYERS.slice(LAYERS.indexOf('overlay') + 1).map(lower => `${src}/${lower}/**`),
+			'node:**',
+			'node:*/*',
+			'debug',
+		],
+		`src/overlay/${layer} imports only what is below it in OVERLAY_LAYERS and LAYERS.`,
 	);
 };
 
@@ -182,6 +232,8 @@ export default {
 			'The files directly in src/ are for every folder, and import none.',
 		),
 		...[...new Set([...LAYERS, ...Object.values(HOMES).flat()])].map(importsOf),
+		importsOnly('src/overlay/**', [], 'Add this file or folder to OVERLAY_LAYERS.'),
+		...OVERLAY_LAYERS.map(overlayImportRule),
 		importsOnly(
 			'src/fuse/wire/**',
 			['./*.ts'],

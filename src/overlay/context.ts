@@ -13,7 +13,7 @@ import {type Guard, pause} from './guard.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {type HeldLocks} from './tables/held-locks.ts';
 import {newIdentity, readIdentity, S_IFDIR, S_IFMT} from './tables/identity.ts';
-import {NAME_MAX, ROOT_NODE} from './tables/inode-layout.ts';
+import {ROOT_NODE} from './tables/inode-layout.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 import {type KeptPages} from './caches/kept-pages.ts';
 import {listAhead, type Listings} from './caches/listings.ts';
@@ -21,7 +21,6 @@ import {type LateOpens} from './caches/late-opens.ts';
 import {type RenamedAway} from './tables/recent-renames.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
 import {type Nodes, statDescriptor} from './inode-resolver.ts';
-import {VIRTUAL_DIRECTORY_NAME} from './virtual/sentinels.ts';
 
 /** How long the kernel may cache attributes and names of the backing, in ms. */
 export interface CacheTimes {
@@ -62,31 +61,6 @@ const UNKNOWN_MS = 0.15;
 const DENTRY_STEP_MS = 20;
 /** Of a lookup, while another node renames one file after the other to the name. */
 const DENTRY_WAIT_MS = 3000;
-
-const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
-
-/** Whether this is the virtual directory. It hides a file of that name in the backing, from root, too. */
-export const isVirtualName = (parent: number, name: Buffer): boolean =>
-	parent === ROOT_NODE && name.equals(VIRTUAL_NAME);
-
-const GLUSTER_META_NAME = Buffer.from('.meta');
-
-/**
- * Whether this is GlusterFS' virtual `.meta` directory, which exposes the private mount's state and has writable controls. The name is
- * reserved with a local backend too, so that a tree can move between backends. (ADR-0007)
- */
-export const isGlusterMetaName = (parent: number, name: Buffer): boolean =>
-	parent === ROOT_NODE && name.equals(GLUSTER_META_NAME);
-
-/** Whether the backing's entry of this name is hidden from all clients. */
-export const isReservedName = (parent: number, name: Buffer): boolean =>
-	isVirtualName(parent, name) || isGlusterMetaName(parent, name);
-
-/** @returns 0, or the errno for a name that no client may make, move or remove */
-export const checkName = (parent: number, name: Buffer): number => {
-	if (isReservedName(parent, name)) return -ERRNO.EPERM;
-	return name.length > NAME_MAX ? -ERRNO.ENAMETOOLONG : 0;
-};
 
 export class Context {
 	readonly inodes: InodeTable;

@@ -3,7 +3,7 @@ import {isListed} from '../backing/open-or-create.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {close, O, openat} from '../posix/files.ts';
-import {AT, AT_FDCWD, cstring, type CString, EMPTY_PATH} from '../posix/libc.ts';
+import {AT, type CString, EMPTY_PATH} from '../posix/libc.ts';
 import {DIRENT64, getdents64, lookAgain, nameLengthOf} from '../posix/names.ts';
 import {statx, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {DENTRY_MARGIN_MS, DENTRY_MAX_MS} from './caches/dentry-ages.ts';
@@ -13,6 +13,7 @@ import {type Freshness} from './caches/freshness.ts';
 import {type HandleTable} from './tables/handle-table.ts';
 import {newIdentity, readIdentity, S_IFDIR} from './tables/identity.ts';
 import {type Dentry, ROOT_NODE} from './tables/inode-layout.ts';
+import {reopen} from './proc-fd.ts';
 import {type InodeTable} from './tables/inode-table.ts';
 
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
@@ -52,13 +53,6 @@ export const statDescriptor = (fd: number, into: Buffer, fresh = false): number 
 /** Attributes of a descriptor from the kernel's cache, without asking the backing. */
 export const statKept = (fd: number, into: Buffer): number =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
-
-/** A path that leads to the descriptor's file itself, whatever its name is now. */
-export const pathOfDescriptor = (fd: number): CString => cstring(`/proc/self/fd/${fd}`);
-
-/** Opens the file of an O_PATH descriptor. */
-export const reopen = (fd: number, flags: number): number =>
-	openat(AT_FDCWD, pathOfDescriptor(fd), (flags & ~(O.CREAT | O.EXCL)) | O.CLOEXEC | O.NOCTTY);
 
 /** @returns the first name in the directory for which `isIt` holds; undefined if there is none in its first SEARCHED_PARTS parts or within SEARCH_MS */
 const findName = (directory: number, isIt: (name: CString) => boolean): CString | undefined => {

@@ -13,7 +13,7 @@ import {steadyMs} from '../../util/steady-clock.ts';
 import {Bindings} from '../reopen-handles.ts';
 import {BrickConnections} from '../locks/brick-connections.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {LockKeeper} from '../locks/reclaim.ts';
+import {LockKeeper} from './lock-reclaim.ts';
 import {NewLocks} from '../locks/grace-period.ts';
 import {Nodes, statDescriptor} from '../inode-resolver.ts';
 import {pathOf} from '../tables/inode-table.ts';

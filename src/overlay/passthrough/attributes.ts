@@ -21,7 +21,8 @@ import {notReady} from '../reopen-handles.ts';
 import {isLost, repeatable} from '../guard.ts';
 import {S_IFDIR, S_IFLNK} from '../tables/identity.ts';
 import {ROOT_NODE} from '../tables/inode-layout.ts';
-import {MOVED, pathOfDescriptor, reopen, statDescriptor, statKept} from '../inode-resolver.ts';
+import {MOVED, statDescriptor, statKept} from '../inode-resolver.ts';
+import {pathOfDescriptor, reopen} from '../proc-fd.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 // Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).

@@ -7,7 +7,8 @@ import {STATX} from '../../posix/statx.ts';
 import {type Context} from '../context.ts';
 import {type MutationFate, NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
 import {isFromAhead} from '../caches/kept-pages.ts';
-import {reopen, statDescriptor} from '../inode-resolver.ts';
+import {statDescriptor} from '../inode-resolver.ts';
+import {reopen} from '../proc-fd.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 /** linux/falloc.h */

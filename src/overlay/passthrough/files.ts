@@ -7,7 +7,8 @@ import {cstring} from '../../posix/libc.ts';
 import {F, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {STATX} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
-import {checkName, type Context} from '../context.ts';
+import {type Context} from '../context.ts';
+import {checkName} from '../virtual/reserved-names.ts';
 import {notReady} from '../reopen-handles.ts';
 import {NOT_DONE, repeatable, UNKNOWN} from '../guard.ts';
 import {newIdentity, readIdentity, S_IFMT, S_IFREG} from '../tables/identity.ts';
@@ -15,7 +16,8 @@ import {type Handle} from '../tables/handle-layout.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {decodeLocks} from '../locks/lock-ranges.ts';
 import {opensForWriting} from '../mutating.ts';
-import {reopen, statDescriptor} from '../inode-resolver.ts';
+import {statDescriptor} from '../inode-resolver.ts';
+import {reopen} from '../proc-fd.ts';
 import {dropSetIds} from '../set-ids.ts';
 
 type FileOperations = Pick<

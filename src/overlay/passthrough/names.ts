@@ -17,7 +17,8 @@ import {
 import {openOrCreate} from '../../backing/open-or-create.ts';
 import {stateFrom, STATX} from '../../posix/statx.ts';
 import {asCaller} from '../as-caller.ts';
-import {checkName, type Context} from '../context.ts';
+import {type Context} from '../context.ts';
+import {checkName} from '../virtual/reserved-names.ts';
 import {type CurrentRoot} from '../tables/current-root.ts';
 import {type Guard, isLost, type MutationFate, NOT_DONE, pause, UNKNOWN} from '../guard.ts';
 import {S_IFDIR, S_IFMT} from '../tables/identity.ts';

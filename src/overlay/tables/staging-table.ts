@@ -14,7 +14,7 @@ import {
 	STATE_ARMED,
 	STATE_NONE,
 	WORDS,
-} from '../validation/staged-file.ts';
+} from './staged-file.ts';
 
 export const createStagingCells = (): SharedArrayBuffer =>
 	// Untouched memory costs nothing.

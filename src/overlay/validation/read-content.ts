@@ -7,8 +7,9 @@ import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {type Bindings} from '../reopen-handles.ts';
 import {type Guard} from '../guard.ts';
 import {S_IFDIR, S_IFMT, S_IFREG} from '../tables/identity.ts';
-import {type Nodes, reopen, statDescriptor} from '../inode-resolver.ts';
-import {CONTENT_MAX_BYTES} from './staged-file.ts';
+import {type Nodes, statDescriptor} from '../inode-resolver.ts';
+import {reopen} from '../proc-fd.ts';
+import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
 const SLASH = Buffer.from('/');
 /**

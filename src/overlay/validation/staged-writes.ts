@@ -11,7 +11,7 @@ import {type HandleTable} from '../tables/handle-table.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {type InodeTable, pathOf, type Where} from '../tables/inode-table.ts';
 import {type Sources} from './read-content.ts';
-import {type StagedFile} from './staged-file.ts';
+import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
 export interface CommittingParts {

@@ -17,7 +17,7 @@ import {S_IFMT, S_IFREG} from '../tables/identity.ts';
 import {type Dentry} from '../tables/inode-layout.ts';
 import {opensForWriting} from '../mutating.ts';
 import {type Sources} from './read-content.ts';
-import {type StagedFile} from './staged-file.ts';
+import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
 // RENAME, LINK, MKNOD of validated paths: the content is validated before it gets the name.

@@ -16,7 +16,7 @@ import {O} from '../../posix/files.ts';
 import {DT} from '../../posix/names.ts';
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {type Board} from '../tables/status-buffer.ts';
-import {isGlusterMetaName, isVirtualName} from '../context.ts';
+import {isGlusterMetaName, isVirtualName} from './reserved-names.ts';
 import {type Guard} from '../guard.ts';
 import {type HandleTable} from '../tables/handle-table.ts';
 import {S_IFDIR, S_IFREG} from '../tables/identity.ts';

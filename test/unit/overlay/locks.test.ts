@@ -16,7 +16,7 @@ import {createHandleCells} from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
 import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {LockKeeper, type LockKeeperParts} from '../../../src/overlay/locks/reclaim.ts';
+import {LockKeeper, type LockKeeperParts} from '../../../src/overlay/generations/lock-reclaim.ts';
 import {letGo, type Locked, moveLocks, takeLocks} from '../../../src/overlay/locks/take-locks.ts';
 import {close, O, openat} from '../../../src/posix/files.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';

@@ -1,7 +1,7 @@
 /** What is written aside: reads, cuts, appends; done again on another content; times; limits; descriptors come back. */
 import test from 'ava';
 import {CommitRules, createRulesBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
-import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/validation/staged-file.ts';
+import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/tables/staged-file.ts';
 import {createStagingCells, StagingTable} from '../../../src/overlay/tables/staging-table.ts';
 import {descriptorsTo} from '../../support/descriptors.ts';
 

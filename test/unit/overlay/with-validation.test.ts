@@ -23,7 +23,7 @@ import {createInodeCells, ROOT_NODE} from '../../../src/overlay/tables/inode-lay
 import {InodeTable} from '../../../src/overlay/tables/inode-table.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
 import {type FoundFile, type Sources} from '../../../src/overlay/validation/read-content.ts';
-import {CONTENT_MAX_BYTES} from '../../../src/overlay/validation/staged-file.ts';
+import {CONTENT_MAX_BYTES} from '../../../src/overlay/tables/staged-file.ts';
 import {
 	createStagingCells,
 	fillStaging,

@@ -5,11 +5,11 @@
 import {ERRNO} from '../../posix/errno.ts';
 import {STATX_SIZE} from '../../posix/statx.ts';
 import {type Bindings, SETTLED} from '../reopen-handles.ts';
-import {type BrickConnections, type Standing} from './brick-connections.ts';
+import {type BrickConnections, type Standing} from '../locks/brick-connections.ts';
 import {type Handle} from '../tables/handle-layout.ts';
 import {type HeldLocks} from '../tables/held-locks.ts';
 import {statDescriptor} from '../inode-resolver.ts';
-import {isNothing, letGo, type Locked, takeLocks} from './take-locks.ts';
+import {isNothing, letGo, type Locked, takeLocks} from '../locks/take-locks.ts';
 
 export interface LockKeeperParts {
 	readonly generation: number;
