@@ -36,7 +36,7 @@ const untilAll = async (program: HostProcess, what: string): Promise<void> => {
 /** The holder may be told a moment before the log. */
 const untilLogged = async (cluster: Cluster, host: Host): Promise<void> => {
 	const isLogged = (): boolean =>
-		cluster.outputOf(host).includes(`a lock of locks-${directories}/flock is lost`);
+		cluster.outputOf(host).includes(`lost a lock on locks-${directories}/flock:`);
 	await waitFor(isLogged, {what: 'the log says that the lock is lost'});
 };
 

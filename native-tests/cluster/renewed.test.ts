@@ -38,7 +38,7 @@ nativeTest(
 		const log = cluster.daemon(h3).output();
 		t.regex(log, /the mount of the hekafsd before is lost/);
 		t.notRegex(log, /gate refusing[^]*hekafsd: mounted /, 'health checks were answered before any decision');
-		t.notRegex(log, /a lock of \S+ is lost/);
+		t.notRegex(log, /lost a lock on \S+:/);
 		t.deepEqual(
 			[user, holder, rival].map(program => program.output()),
 			['open\none\ntwo\n', 'held\n', 'tries\n'],

@@ -7,7 +7,7 @@ import {AT, cstring, EMPTY_PATH} from '../posix/libc.ts';
 import {lookAgain} from '../posix/names.ts';
 import {statx, STATX, STATX_SIZE} from '../posix/statx.ts';
 
-/** It does not matter whether there is such a name. */
+/** Name for a dummy lookup. It need not exist. */
 const ANY_NAME = cstring('x');
 const attributes = Buffer.alloc(STATX_SIZE);
 
@@ -24,7 +24,7 @@ const runAs = ({uid, gid}: Caller, groups: readonly number[], create: () => numb
 	}
 };
 
-/** All supplementary groups of that thread; none when it has ended. */
+/** Reads a thread's supplementary groups from /proc. Returns none if the thread has exited. */
 const groupsOf = (thread: number): readonly number[] => {
 	try {
 		const status = readFileSync(`/proc/${thread}/status`, 'latin1');
@@ -35,22 +35,24 @@ const groupsOf = (thread: number): readonly number[] => {
 };
 
 /**
- * Changes this thread's identity only while `create` runs: user, group, and the one supplementary group that the kernel names
- * (FUSE_CREATE_SUPP_GROUP). Everything else runs as root; the kernel has checked permissions before. Where the backing refuses all the same,
- * `create` runs once more with all of the caller's groups: before Linux 6.3 the kernel names none.
- * @param directory in which `create` makes or opens a file
- * @param create returns a negative errno when it has done nothing
- * @returns its result
+ * Runs `create` with this thread's filesystem IDs set to the caller's user, group, and the one supplementary group
+ * that the kernel sends (FUSE_CREATE_SUPP_GROUP). All other calls run as root, because the kernel has already checked
+ * permissions.
+ * On EACCES, retries once with all of the caller's groups: kernels before Linux 6.3 send no supplementary group.
+ * @param directory Descriptor of the directory in which `create` creates or opens a file.
+ * @param create Must have no effect when it returns a negative errno.
+ * @returns The result of `create`.
  */
 export const asCaller = (caller: Caller, directory: number, create: () => number): number => {
 	if (caller.uid === 0 && caller.gid === 0) return create();
 	const result = runAs(caller, caller.suppGroup === undefined ? [] : [caller.suppGroup], create);
 	const groups = result === -ERRNO.EACCES ? groupsOf(caller.pid) : [];
 	if (groups.length === 0) return result;
-	// GlusterFS reads the groups of a thread anew only when that has asked as another user in between (get_groups, fuse-helpers.c).
+	// GlusterFS rereads a thread's groups only after a request from that thread as another user (get_groups,
+	// fuse-helpers.c).
 	lookAgain(directory, ANY_NAME);
 	statx(directory, EMPTY_PATH, AT.EMPTY_PATH, attributes);
 	const group = attributes.readUInt32LE(STATX.gid);
-	// `setThreadGroups` takes the first ones only.
+	// `setThreadGroups` truncates a long list, so the directory's group goes first.
 	return runAs(caller, [...groups.filter(each => each === group), ...groups], create);
 };

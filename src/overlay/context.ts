@@ -1,4 +1,4 @@
-/** The parts that the operations of one thread share. */
+/** State and reply builders shared by the FUSE operations of one worker thread. */
 import {type ChangedRing} from '../mirror/dirty-queue.ts';
 import {type AttrReply, type Entry} from '../fuse/filesystem.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -22,12 +22,13 @@ import {type RenamedAway} from './tables/recent-renames.ts';
 import {type MemoryOpens} from './caches/memory-opens.ts';
 import {type Nodes, statDescriptor} from './inode-resolver.ts';
 
-/** How long the kernel may cache attributes and names of the backing, in ms. */
+/** How long the kernel may cache attributes and dentries of backing files. */
 export interface CacheTimes {
 	readonly attrTimeoutMs: number;
 	readonly entryTimeoutMs: number;
 }
 
+/** Dependencies of `ThreadContext`. */
 export interface ContextParts {
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
@@ -49,19 +50,22 @@ export interface ContextParts {
 	readonly times: CacheTimes;
 	/** For `NegativeLookups`. */
 	readonly absent: SharedArrayBuffer;
-	/** Whether that thread repeats another node's rename, and so is about to end the former dentry. */
+	/** Whether the thread is replaying a remote rename, which is about to remove the old dentry. */
 	readonly isEchoingRename: (thread: number) => boolean;
-	/** The inode number in the backing. */
+	/** Maps a node ID to the inode number in the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
-/** A lookup takes longer when the private mount's kernel has not cached the name. */
+/** A lookup that takes longer than this missed the private mount's dentry cache. */
 const UNKNOWN_MS = 0.15;
 
 const DENTRY_STEP_MS = 20;
-/** Of a lookup, while another node renames one file after the other to the name. */
+/** Limits how long a lookup waits while another node keeps renaming files to the same name. */
 const DENTRY_WAIT_MS = 3000;
 
+/**
+ * Gives the operations of one worker thread access to the shared tables, and builds their entry and attribute replies.
+ */
 export class Context {
 	readonly inodes: InodeTable;
 	readonly kept: KeptPages;
@@ -83,9 +87,11 @@ export class Context {
 	readonly #isEchoingRename: ContextParts['isEchoingRename'];
 	readonly #dentryAges: DentryAges;
 	readonly #negativeLookups: NegativeLookups;
-	/** The attributes of the current answer. */
+	/** Scratch `struct statx` with the attributes for the current reply. */
 	readonly statx = Buffer.alloc(STATX_SIZE);
-	/** For the journal: state of the last removed file; null: nothing was removed, or the file has another name. */
+	/**
+	 * Attributes of the last removed file, for the journal. Null if nothing was removed or the file has another link.
+	 */
 	removed: StateOfFile | null = null;
 	readonly #rootStatx = Buffer.alloc(STATX_SIZE);
 	readonly #identity = newIdentity();
@@ -109,7 +115,7 @@ export class Context {
 		this.times = parts.times;
 		this.inoOf = parts.inoOf;
 		this.#isEchoingRename = parts.isEchoingRename;
-		// Where the kernel keeps no names, the private mount may still have the dentry of the last lookup.
+		// Even if the overlay's dentries are not cached, the private mount may still have the dentry from the last lookup.
 		this.#dentryAges = new DentryAges(
 			parts.inodeCells,
 			Math.max(parts.times.entryTimeoutMs, PRIVATE_NAMES_MS),
@@ -117,16 +123,20 @@ export class Context {
 		this.#negativeLookups = new NegativeLookups(parts.absent, parts.freshness);
 	}
 
-	/** Whether too few servers have the name. Making it would create a second file on the others, and one of the two would be lost. (ADR-0076) */
+	/**
+	 * Checks whether the name exists on fewer servers than a quorum. Creating it would put a second file on the other
+	 * servers, and one of the two files would be lost (ADR-0076).
+	 * @param directory Descriptor of the directory whose node ID is `parent`.
+	 */
 	isDenied(directory: number, parent: number, name: Buffer): boolean {
 		const {nodes, statx} = this;
 		return nodes.mayDeny && nodes.nameAnew(directory, parent, name, statx) === -ERRNO.ENOTCONN;
 	}
 
 	/**
-	 * The answer with the attributes in `statx`.
-	 * @param nodeid the node that they belong to
-	 * @param byName false: they came through a handle, so the file may have left its name, and the next open has to check that
+	 * Builds an attribute reply from `statx` and records it in the caches.
+	 * @param byName False if the attributes were read through a handle. The file may then have been renamed or removed,
+	 *   which the next open must check.
 	 */
 	attrReply(nodeid: number, byName = true): AttrReply {
 		if (byName) this.memoryOpens.seen(nodeid, this.statx);
@@ -138,8 +148,9 @@ export class Context {
 	}
 
 	/**
-	 * The answer that gives the kernel a reference to the file whose attributes are in `statx`; -EXDEV if that lies on another filesystem.
-	 * @param asker the thread that has looked the name up or listed it
+	 * Builds an entry reply for the file in `statx` and takes a lookup reference for the kernel.
+	 * @param callerTid Thread that looked up or listed the name.
+	 * @returns -EXDEV if the file is on another filesystem; -ENFILE if the inode table is full.
 	 */
 	entry(parent: number, name: Buffer, asker?: number): Entry | number {
 		if (this.root.isForeign(this.statx)) return -ERRNO.EXDEV;
@@ -147,27 +158,30 @@ export class Context {
 		return this.entryOf(this.inodes.reference(identity, parent, name), asker);
 	}
 
-	/** @param nodeid with the kernel's reference already counted; 0: the table is full */
+	/**
+	 * Builds an entry reply for an inode whose lookup reference has already been taken.
+	 * @param nodeid 0 if the inode table is full, which yields -ENFILE.
+	 */
 	entryOf(nodeid: number, asker?: number): Entry | number {
 		if (nodeid === 0) return -ERRNO.ENFILE;
 		const {statx, attrTimeoutMs} = this.attrReply(nodeid);
 		const generation = this.inodes.reuseOf(nodeid);
 		this.#dentryAges.add(nodeid, this.freshness.nowMs, asker);
 		const entryTimeoutMs = this.#mayHaveOtherNames() ? 0 : this.times.entryTimeoutMs;
-		// Not spread: V8 would build the object property by property, which took more than 2 µs of each LOOKUP.
+		// Avoids object spread: V8 would build the object property by property, which cost more than 2 µs per LOOKUP.
 		return {statx, attrTimeoutMs, nodeid, generation, entryTimeoutMs};
 	}
 
 	/**
-	 * Of a file's names only the last one can be checked later, so the kernel must not cache any of several. The copy may have a renamed file
-	 * under both names.
+	 * The inode table stores one name per file and cannot revalidate the others, so the kernel must not cache dentries
+	 * of a file with several names. The mirror may have a renamed file under both names.
 	 */
 	#mayHaveOtherNames(): boolean {
 		if (copyOf(this.root.generation) !== 0) return !this.#isDirectory();
 		return this.freshness.isShared && this.#hasHardLinks();
 	}
 
-	/** Of the file in `statx`. */
+	/** Whether the file in `statx` is a non-directory with several links. */
 	#hasHardLinks(): boolean {
 		return this.statx.readUInt32LE(STATX.nlink) > 1 && !this.#isDirectory();
 	}
@@ -176,22 +190,24 @@ export class Context {
 		return (this.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFDIR;
 	}
 
-	/** Whether the kernel may still follow the dentry that it has got for the node, without asking. */
+	/** Whether the kernel may still use its cached dentry for the inode without a LOOKUP. */
 	#hasDentry(nodeid: number): boolean {
 		const validMs = Math.min(this.times.entryTimeoutMs, DENTRY_MAX_MS);
 		return validMs > 0 && this.inodes.toldMsAgo(nodeid) < validMs + DENTRY_MARGIN_MS;
 	}
 
-	/** Whether the kernel may follow a dentry of the node that is older than the last lock. */
+	/** Whether the kernel may still use a dentry for the inode that predates the last lock. */
 	hasDentryFromBeforeLock(nodeid: number): boolean {
 		const steadyToldMs = (this.freshness.nowMs - this.inodes.toldMsAgo(nodeid)) | 0;
 		return this.#hasDentry(nodeid) && this.freshness.lockedSince(steadyToldMs);
 	}
 
 	/**
-	 * Whether another node has renamed the file in `statx` to this name, and the kernel may still follow its former name. A request names the
-	 * file, not the dentry. If the kernel got the new name now, `echo >f` would empty the file that has become `f.bak`. The kernel moves the
-	 * dentry of a directory by itself. (ADR-0040)
+	 * Checks whether another node has renamed the file in `statx` to this name while the kernel may still have its old
+	 * name cached.
+	 * FUSE requests identify the inode, not the dentry. If the kernel learned the new name now, `echo >f` would truncate
+	 * the file that has become `f.bak`. Directories are exempt because the kernel moves their dentries itself
+	 * (ADR-0040).
 	 */
 	hasFormerDentry(parent: number, name: Buffer): boolean {
 		if (!this.freshness.isShared || this.#isDirectory() || this.#hasHardLinks()) return false;
@@ -200,27 +216,31 @@ export class Context {
 		return place !== undefined && (place.parent !== parent || !place.name.equals(name));
 	}
 
-	/** Whether GlusterFS has restored this name, which the file in `statx` had lost by a rename. It does so only while it heals. (ADR-0062) */
+	/** Whether a heal has resurrected this old name of the renamed file in `statx` (ADR-0062). */
 	isBack(parent: number, name: Buffer): boolean {
 		if (this.statx.readUInt32LE(STATX.nlink) <= 1 || this.guard.isHealed) return false;
 		return this.left.has(this.statx.readBigUInt64LE(STATX.ino), {parent, name}, this.guard.wholeAtS);
 	}
 
-	/** Answers a LOOKUP from memory if the backing lacked the name a moment ago. @returns undefined: ask the backing */
+	/**
+	 * Answers a LOOKUP from the cache of recent negative lookups.
+	 * @returns A negative entry, or undefined if the backing must be queried.
+	 */
 	stillAbsent(parent: number, name: Buffer): Entry | undefined {
 		const reuse = this.inodes.reuseOf(parent);
 		const isAbsent = this.times.entryTimeoutMs > 0 && this.#negativeLookups.has({parent, reuse, name});
 		return isAbsent ? this.nothing(true) : undefined;
 	}
 
-	/** Answers a LOOKUP of a name for which the backing has just said ENOENT. */
+	/** Records an ENOENT from the backing and builds the negative entry for it. */
 	saidAbsent(parent: number, name: Buffer): Entry {
 		return this.nothing(this.#negativeLookups.add({parent, reuse: this.inodes.reuseOf(parent), name}));
 	}
 
 	/**
-	 * Answers a LOOKUP of an absent name.
-	 * @param isSought whether the name is looked up again and again: then the kernel may keep a negative dentry for a while
+	 * Builds a negative entry (node ID 0).
+	 * @param isFrequent Whether the name is looked up repeatedly. Only then may the kernel cache the negative dentry on
+	 *   GlusterFS.
 	 */
 	nothing(isSought = false): Entry {
 		const entryTimeoutMs = this.freshness.absentMs(isSought, this.times.entryTimeoutMs);
@@ -229,8 +249,8 @@ export class Context {
 	}
 
 	/**
-	 * Notes a lookup in the directory. After many of them the next files are listed ahead.
-	 * @param sinceMs when the lookup began, by performance.now()
+	 * Counts a lookup in a directory. After many lookups, prefetches the following entries by listing the directory.
+	 * @param sinceMs Start of the lookup, from performance.now().
 	 */
 	lookedAt(parent: number, directory: number, sinceMs: number): void {
 		const {isShared, mustRevalidateNames} = this.freshness;
@@ -239,15 +259,20 @@ export class Context {
 			listAhead(this.listings, parent, directory);
 	}
 
-	/** Looks the name up and answers with it. @param asker as for `entry` */
+	/**
+	 * Looks up a name and builds its entry reply.
+	 * @returns The entry, or a negative errno from statx(2) or `entry`.
+	 */
 	entryAt(directory: number, parent: number, name: Buffer, asker?: number): Entry | number {
 		const result = this.nodes.nameNow(directory, parent, name, this.statx);
 		return result < 0 ? result : this.entry(parent, name, asker);
 	}
 
 	/**
-	 * `entryAt` for a LOOKUP. Uses the private mount's dentry unless that may be out of date: after a lock, and when the kernel asks although
-	 * it was told the name a moment ago.
+	 * Like `lookUpEntry`, but for the LOOKUP request itself. Uses the private mount's dentry unless it may be stale:
+	 * after a lock, or when the kernel repeats a lookup that was just answered. Waits for a stale dentry of the same
+	 * file to expire.
+	 * @returns -ESTALE if that wait exceeds DENTRY_WAIT_MS.
 	 */
 	entryFor(directory: number, parent: number, name: Buffer, asker: number): Entry | number {
 		const {freshness, nodes, statx} = this;
@@ -256,11 +281,11 @@ export class Context {
 		if (result === undefined || (result === 0 && this.#isDoubted(asker)))
 			result = nodes.nameAnew(directory, parent, name, statx);
 		if (result < 0) return result;
-		// Before the name counts as told: other lookups of it come while this lists ahead.
+		// Must precede recording the reply: other lookups of this name arrive during the prefetch.
 		this.lookedAt(parent, directory, sinceMs);
 		while (this.hasFormerDentry(parent, name) && !this.#isEchoingRename(asker)) {
 			if (performance.now() - sinceMs > DENTRY_WAIT_MS) return -ERRNO.ESTALE;
-			// In steps: another file may get the name, or another thread of this node may be about to note its own rename.
+			// Poll, because another file may take the name, or another thread may be about to record a local rename.
 			pause(DENTRY_STEP_MS);
 			result = nodes.nameNow(directory, parent, name, statx);
 			if (result < 0) return result;
@@ -268,24 +293,28 @@ export class Context {
 		return this.entry(parent, name, asker);
 	}
 
-	/** As in `DentryAges`, for the file in `statx`. */
+	/** Applies the revalidation check of `DentryAges` to the file in `statx`. */
 	#isDoubted(asker: number): boolean {
 		const {isShared, nowMs} = this.freshness;
 		const nodeid = isShared ? this.knownNode() : 0;
 		return nodeid !== 0 && this.#dentryAges.isDoubted(nodeid, nowMs, asker);
 	}
 
-	/** When the kernel last got a name of the file, as Date.now(). */
+	/** Returns when the kernel last received an entry for the inode, in ms since the Unix epoch. */
 	toldAtMs(nodeid: number): number {
 		return Date.now() - this.inodes.toldMsAgo(nodeid);
 	}
 
-	/** Node of the file whose attributes are in `statx`; 0: the kernel doesn't know the file. */
+	/** Returns the node ID of the file in `statx`, or 0 if the inode table does not have it. */
 	knownNode(): number {
 		return this.inodes.find(readIdentity(this.statx, this.#identity));
 	}
 
-	/** To be called after a change in the directory: updates the root's attributes, since GETATTR of the root is answered from memory. */
+	/**
+	 * Call after changing a directory. If it is the root, refreshes the cached attributes from which its GETATTR is
+	 * answered.
+	 * @param directory Node ID of the directory that `fd` refers to.
+	 */
 	changed(directory: number, fd: number, generation: number): void {
 		if (directory !== ROOT_NODE) return;
 		if (statDescriptor(fd, this.#rootStatx) === 0) this.root.store(generation, this.#rootStatx);

@@ -1,10 +1,10 @@
-/** Deadlines of requests by class; the table of mutations (mutating.ts) tells the class of a request. */
+/** Maps FUSE opcodes to deadlines by request class: reads, writes and lock waits. */
 import {OPCODE, type OpcodeName} from '../fuse/wire/abi.ts';
 import {alwaysMutates} from './mutating.ts';
 
-/** Milliseconds; 0: no deadline. */
+/** Deadline for each request class, in ms. 0 disables the deadline. */
 export interface Deadlines {
-	/** Requests that change nothing: lookups, attributes, reads, listings, opens, locks without waiting. */
+	/** Read-only requests: lookups, attributes, reads, listings, opens and non-blocking locks. */
 	readonly readsMs?: number | undefined;
 	/** Mutations, and the requests that sync them: FSYNC, FSYNCDIR, FLUSH. */
 	readonly writesMs?: number | undefined;
@@ -12,7 +12,7 @@ export interface Deadlines {
 	readonly lockWaitsMs?: number | undefined;
 }
 
-/** No client waits for these: a deadline makes them no quicker, and a lost one would leak. */
+/** No client waits for these requests, and abandoning one would leak a reference. */
 const NEVER = new Set<OpcodeName>(['RELEASE', 'RELEASEDIR', 'FORGET', 'BATCH_FORGET']);
 const MAKES_SURE = new Set<OpcodeName>(['FSYNC', 'FSYNCDIR', 'FLUSH']);
 
@@ -21,7 +21,7 @@ const classOf = (name: OpcodeName): keyof Deadlines => {
 	return alwaysMutates(OPCODE[name]) || MAKES_SURE.has(name) ? 'writesMs' : 'readsMs';
 };
 
-/** Deadlines in ms of the opcodes whose class has one. */
+/** Expands per-class deadlines to per-opcode deadlines in ms. Omits opcodes whose class has none. */
 export const deadlinesByOpcode = (deadlines: Deadlines): Partial<Record<OpcodeName, number>> => {
 	const result: Partial<Record<OpcodeName, number>> = {};
 	for (const name of Object.keys(OPCODE) as OpcodeName[]) {

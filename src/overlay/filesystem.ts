@@ -1,4 +1,4 @@
-/** The overlay's FUSE operations: the stages that a request passes, from the kernel down to the private mount. */
+/** Assembles the overlay's FUSE operations as a pipeline of stages from the kernel down to the private mount. */
 import {type Caller, type FilesystemOps, type Name} from '../fuse/filesystem.ts';
 import {OPCODE} from '../fuse/wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -37,72 +37,75 @@ import {type Listeners, withChanges} from './stages/change-events.ts';
 import {isEchoingRename, withEcho} from './stages/inotify-replay.ts';
 import {withValidation} from './validation/with-validation.ts';
 
+/** Options of `createFilesystem`. */
 export interface FilesystemOptions {
 	readonly tables: Tables;
 	readonly freshness: Freshness;
 	/** For `BrickConnections`. */
 	readonly connections: SharedArrayBuffer;
-	/** Of `createEchoCells`. */
+	/** From `createReplayBuffer`. */
 	readonly echo: SharedArrayBuffer;
-	/** Makes the kernel drop a file's attributes; never blocks. */
+	/** Invalidates the kernel's cached attributes of an inode. Never blocks. */
 	readonly dropAttributes: (nodeid: number) => void;
 	readonly times: CacheTimes;
 	/** How long a mutation waits while the gate is `switching`. */
 	readonly writeWaitMs: number;
-	/** Whether the request that this thread carries out has been answered by another one. */
+	/** Whether another thread has already replied to this thread's current request. */
 	readonly isAnswered: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly isRepeated: () => boolean;
 	/** As in `GuardOptions`. */
 	readonly onCutOff: () => void;
-	/** Directory of the copy; undefined: there is none. */
+	/** Directory of the mirror, if there is one. */
 	readonly copyDirectory: string | undefined;
 	readonly onControl: (word: ControlWord) => void;
-	/** Gets the requests for validation; undefined: nothing is validated. */
+	/** Receives validation requests. Undefined disables validation. */
 	readonly onValidation: ((message: ValidationMessage) => void) | undefined;
 }
 
-/** A stage answers the requests that are its business, and hands all others to the next one. */
+/** A stage handles some requests and forwards the rest to the next stage. */
 type Stage = (next: FilesystemOps) => FilesystemOps;
 
-/** The operations of one thread. A request passes the stages from top to bottom. */
+/** Builds the FUSE operations of one worker thread. A request passes through the stages in the order listed. */
 export const createFilesystem = (options: FilesystemOptions): FilesystemOps => {
 	const {tables, freshness, onControl} = options;
 	const {inodes, handles, root, board, told} = tables;
 	const parts = partsOf(options);
 	const {ctx, inoOf} = parts;
 	const {guard} = ctx;
-	// The FUSE layer asks this before the first stage.
+	// The FUSE layer calls this before the first stage.
 	const isLocal: FilesystemOps['isLocal'] = (opcode, nodeid, _fh, name) => {
 		freshness.begin();
 		guard.memoryOnly = isInMemory(guard, opcode, nodeid, name);
 		return guard.memoryOnly;
 	};
 	const stages: readonly Stage[] = [
-		// Users can't take the last handles and locks from root.
+		// Reserve the last handles and locks for root.
 		next => withHandleLimits(next, handles),
-		// The process that repeats other nodes' changes for watchers changes no file.
+		// Intercept the inotify replay process, whose changes must not reach any file.
 		next => withEcho(next, {cells: options.echo, inodes, inoOf, freshness, told}),
 		// `.hekafs/` is answered from memory.
 		next => withVirtual(next, new VirtualFiles({board, handles, guard, onControl})),
-		// GlusterFS knows no flags of renameat2(2).
+		// GlusterFS does not support renameat2(2) flags.
 		next => withRenameFlags(next, root),
-		// Validators check a file's new content before it goes further.
+		// Hold back new content until the validators accept it.
 		next => withValidationIfWanted(next, options, ctx),
-		// Without a quorum, reads come from this node's copy.
+		// Without quorum, serve reads from this node's mirror.
 		next => withCopy(next, copyOperations(ctx, new CopyView(options.copyDirectory)), root),
-		// The caches, the journal and the copy hear of each change before the client does.
+		// Notify the caches, the journal and the mirror of each change before replying.
 		next => withChanges(next, listenersOf(options, parts)),
 	];
-	// At the bottom, each mutation passes the gate (guard.ts) and becomes the same system call in the private mount (passthrough/).
+	// Finally, each mutation passes the gate (guard.ts) and becomes a system call on the private mount (passthrough/).
 	return stages.reduceRight((next, stage) => stage(next), {...passthrough(options, ctx), isLocal});
 };
 
-/** Requests that release something. They must do so even while all others are answered from memory. */
+/**
+ * Requests that release backing resources. They must reach the backing even while all others are answered from memory.
+ */
 const ENDS = new Set<number>([OPCODE.RELEASE, OPCODE.RELEASEDIR, OPCODE.FLUSH]);
 const FORGETS = new Set<number>([OPCODE.FORGET, OPCODE.BATCH_FORGET]);
 
-/** Whether a request is answered from memory, and so can't hang. */
+/** Whether a request can be answered from memory and therefore cannot hang. */
 const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | undefined): boolean => {
 	if (FORGETS.has(opcode) || isVirtualNode(nodeid)) return true;
 	if (nodeid === ROOT_NODE) {
@@ -113,7 +116,9 @@ const isInMemory = (guard: Guard, opcode: number, nodeid: number, name: Name | u
 	return guard.nothingMounted || (alwaysMutates(opcode) && guard.refusing);
 };
 
-/** Refuses users other than root a further handle (ENFILE) or POSIX lock (ENOLCK) when the table is nearly full. */
+/**
+ * Stage that denies non-root users new handles (ENFILE) and POSIX locks (ENOLCK) when the handle table is nearly full.
+ */
 export const withHandleLimits = (
 	ops: FilesystemOps,
 	handles: Pick<Tables['handles'], 'isFullForUsers' | 'isFullForLocks'>,
@@ -133,8 +138,9 @@ export const withHandleLimits = (
 };
 
 /**
- * Refuses flags of renameat2(2) on GlusterFS. mv(1) tries RENAME_NOREPLACE first for each new name, then renames without it. So that try
- * is refused before a validator runs, and leaves no record of a failure.
+ * Stage that rejects renameat2(2) flags on GlusterFS with EINVAL. mv(1) always tries RENAME_NOREPLACE first and then
+ * falls back to a plain rename. Rejecting the first attempt here avoids a validator run and a failure record in the
+ * journal.
  */
 export const withRenameFlags = (ops: FilesystemOps, root: Pick<CurrentRoot, 'isFuse'>): FilesystemOps => ({
 	...ops,
@@ -202,11 +208,11 @@ const passthrough = ({tables}: FilesystemOptions, ctx: Context): Omit<Filesystem
 interface ThreadParts {
 	readonly ctx: Context;
 	readonly asked: RevalidatedNames;
-	/** As `ctx.inoOf`, and for the root that of the generation in use. */
+	/** Like `ctx.inoOf`, but also maps the root, to its inode number in the current generation. */
 	readonly inoOf: (nodeid: number) => bigint;
 }
 
-/** How long the root thread may take to log a lost lock. */
+/** How long to wait for the root thread to log a lost lock. */
 const LOSS_LOGGED_MS = 500;
 
 const partsOf = (options: FilesystemOptions): ThreadParts => {
@@ -224,7 +230,7 @@ const partsOf = (options: FilesystemOptions): ThreadParts => {
 		root,
 		connections,
 		newLocks: new NewLocks(root, nodes),
-		// Log the loss first: the holder may end as soon as it gets the error, and its lock with it.
+		// Log the loss first: the holder may exit as soon as it gets the error, which removes the lock from the table.
 		onLoss: fh => {
 			root.wake();
 			held.awaitNews(fh, LOSS_LOGGED_MS);

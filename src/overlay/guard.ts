@@ -1,38 +1,37 @@
-/** The one door for mutations: admits them while the gate is open, and finds out what became of those whose answer was lost. */
+/**
+ * Admission control and retries for backing operations. Admits mutations only while the gate is open, and determines
+ * the outcome of those whose reply was lost.
+ */
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {COPY_SERVES, copyOf, type CurrentRoot} from './tables/current-root.ts';
 
-// How long a serving thread retries a request while a mount dies.
-
-/** Never changes: for sleeping with Atomics.wait. */
+/** Never changes, so Atomics.wait on it always times out. */
 const NEVER = new Int32Array(new SharedArrayBuffer(4));
 
-/**
- * Blocks this thread.
- * @param ms may be a fraction
- */
+/** Blocks the calling thread for `ms`, which may be fractional. */
 export const pause = (ms: number): void => {
 	Atomics.wait(NEVER, 0, 0, ms);
 };
 
-/** How long an operation that was cut off is retried on one mount. Shorter than the deadline of a request. */
+/** How long an interrupted operation is retried on one mount. Shorter than the request deadline. */
 const PATIENCE_MS = 3000;
 
-/** Limits the retries of one request: for each mount, since the next one may die, too, and in total. */
+/** Limits the retries of one request, both in total and per mount, since the next mount may die too. */
 class Patience {
 	readonly #endsAtMs: number;
 	#generation = 0;
 	#nextLossByMs = 0;
 
-	/** @param waitMs how long a request waits for a gate that is `switching` */
+	/** @param waitMs How long a request waits while the gate is `switching`. */
 	constructor(waitMs: number) {
 		this.#endsAtMs = performance.now() + Math.max(PATIENCE_MS, waitMs);
 	}
 
 	/**
-	 * Whether to retry an operation whose answer was lost in this generation.
-	 * @param isRepaired whether the mount works and a repair is under way: that takes longer, so only the total limit counts
+	 * Decides whether to retry an operation whose reply was lost in this generation.
+	 * @param isRepairing Whether the mount works and a repair is in progress. Repairs are slow, so only the total limit
+	 *   applies.
 	 */
 	lasts(generation: number, isRepaired = false): boolean {
 		const nowMs = performance.now();
@@ -46,60 +45,67 @@ class Patience {
 
 const {EINTR, EROFS, ENOTCONN, ESTALE, EIO, ECONNABORTED, EXDEV} = ERRNO;
 
-/** Errors of a dying mount. EXDEV: its files lie on another device than the current root. */
+/** Errors from a dying mount. EXDEV occurs because its files are on a different device than the current root. */
 const LOST = new Set<unknown>([-ENOTCONN, -ESTALE, -EIO, -ECONNABORTED, -EXDEV]);
 
 const isFailure = (result: unknown): boolean => typeof result === 'number' && result < 0;
 
-/** Whether an answer may come from a mount that is no longer current. */
+/** Whether a result is an error that a dying or replaced mount can return. */
 export const isLost = (result: unknown): boolean => LOST.has(result);
 
 /**
- * Errors that come before a loss is noticed: from GlusterFS when it loses one server, though the others go on; from the kernel when the
- * mount's process dies, for requests under way (ECONNABORTED) and new ones.
+ * Errors that precede the detection of a failure. GlusterFS returns ENOTCONN when it loses one server, even if the
+ * others continue. When the client process dies, the kernel returns ECONNABORTED for requests in flight and ENOTCONN
+ * for new ones.
  */
 const isCutOff = (result: unknown): boolean => result === -ENOTCONN || result === -ECONNABORTED;
 
-/** The mutation did not take effect: retry it. */
+/** Outcome: the mutation did not take effect and can be retried. */
 export const NOT_DONE = Symbol('not done');
 
-/** The mutation may have taken effect or not: the client gets EIO. */
+/** Outcome: the mutation may or may not have taken effect. The client gets EIO. */
 export const UNKNOWN = Symbol('unknown');
 
-/** The fate of a mutation whose answer was lost: a symbol, the lost answer itself, or an error of `isLost` if the mount did not tell. */
+/**
+ * Outcome of a mutation whose reply was lost: one of the two symbols, the reconstructed reply, or an `isLost` error if
+ * the mount failed again.
+ */
 export type MutationFate<T> = T | number | typeof NOT_DONE | typeof UNKNOWN;
 
-/** Looks in that generation whether the mutation took effect. */
+/** Determines in the given generation whether a mutation took effect. */
 export type Inspect<T> = (generation: number) => MutationFate<T>;
 
-/** For mutations that are safe to repeat. */
+/** The `OutcomeCheck` for mutations that are safe to repeat. */
 export const repeatable = (): typeof NOT_DONE => NOT_DONE;
 
-/** Between two tries. */
+/** Delay between retries. */
 const PAUSE_MS = 20;
-/** The same during a repair, which takes seconds: each try makes GlusterFS ask all servers for a version. */
+/** Delay between retries during a repair, which takes seconds. Each retry makes GlusterFS query all servers. */
 const REPAIR_PAUSE_MS = 100;
 const rest = (result: unknown): void => pause(result === -EIO ? REPAIR_PAUSE_MS : PAUSE_MS);
 /**
- * Config servers repair split brain by themselves, as a rule within this time. Afterwards EIO is answered at once, so that a file that
- * needs the admin blocks no process.
+ * Config servers normally repair split brain within this time. After that, EIO is returned immediately, so that a file
+ * that needs manual repair blocks no process.
  */
 const REPAIR_MS = 20_000;
 
+/** Dependencies of `Guard`. */
 export interface GuardOptions {
 	readonly gate: GateReader;
 	readonly root: CurrentRoot;
 	/** How long a mutation waits while the gate is `switching`. */
 	readonly waitMs: number;
-	/** Whether the client has been told that its request failed, or is gone: it must not find it carried out later. */
+	/** Whether the client has already received an error or has exited. The request must then not be executed. */
 	readonly isAnswered?: () => boolean;
-	/** Whether a process that was killed may have carried out this request. */
+	/** Whether a crashed hekafsd may already have executed this request. */
 	readonly isRepeated?: () => boolean;
-	/** Called when the mount has lost a server, or its process: the loop may not know it yet. */
+	/**
+	 * Called when the mount has lost a server or its client process, which the control loop may not have noticed yet.
+	 */
 	readonly onCutOff?: () => void;
 }
 
-/** The guard of one thread. */
+/** Runs the backing operations of one worker thread in the right generation, with gate checks and retries. */
 export class Guard {
 	readonly #gate: GateReader;
 	readonly #root: CurrentRoot;
@@ -107,16 +113,19 @@ export class Guard {
 	/** As in `GuardOptions`. */
 	readonly waitMs: number;
 	/**
-	 * `isLocal` sets this for one request that it has promised to answer from memory. Then nothing is admitted, even if the gate has opened or
-	 * a backing has come since. The last free thread relies on it.
+	 * Set by `isLocal` for a request that must be answered from memory. Nothing is then admitted, even if the gate has
+	 * opened or a backing has been attached since. This keeps the last free thread from blocking.
 	 */
 	memoryOnly = false;
 
-	/** While content that was accepted is written: what has begun is brought to its end, whatever the client has been told. */
+	/**
+	 * Set while validated content is written. The write then runs to completion even if the client has already received
+	 * a reply.
+	 */
 	isCompleting = false;
 	/** As in `GuardOptions`. */
 	readonly isAnswered: () => boolean;
-	/** As in `GuardOptions`; not of staged changes, whose log says which were made. */
+	/** As in `GuardOptions`, but false for staged changes, whose log records which ones were applied. */
 	readonly isRepeated: () => boolean;
 
 	constructor({gate, root, waitMs, isAnswered, isRepeated, onCutOff}: GuardOptions) {
@@ -133,11 +142,12 @@ export class Guard {
 		return this.#gate.state === 'refusing';
 	}
 
-	/** Whether there is no backing, and none to wait for: requests to it are answered at once. */
+	/** Whether there is no backing and no switch in progress, so that requests fail immediately. */
 	get nothingMounted(): boolean {
 		return this.#root.generation === 0 && this.#gate.state !== 'switching';
 	}
 
+	/** Returns a snapshot of the gate. */
 	view(): ReturnType<GateReader['view']> {
 		return this.#gate.view();
 	}
@@ -152,18 +162,24 @@ export class Guard {
 		return this.#gate.wholeAtS;
 	}
 
-	/** The answer to a change that is not admitted. EROFS promises that nothing was changed, which a killed process may have done. */
+	/**
+	 * Error for a mutation that is not admitted. EROFS promises that nothing changed, which is not certain for a resent
+	 * request.
+	 */
 	get #refusal(): number {
 		return this.isRepeated() ? -EIO : -EROFS;
 	}
 
 	/**
-	 * Runs a mutation in the generation for which the gate is open, which must be the current one (P1); -EROFS if not admitted.
-	 * @param inspect says whether to repeat the mutation when its answer was lost with the mount or a server; without it the error is returned
+	 * Runs a mutation in the generation for which the gate is open. That generation must also be the current one (P1).
+	 * @param inspect Determines the outcome when the reply is lost with the mount or a server. Without it there is no
+	 *   retry.
+	 * @returns The result of `run`; -EROFS if not admitted; -EIO if the outcome is unknown; -EINTR if the client no
+	 *   longer waits.
 	 */
 	mutate<T>(run: (generation: number) => T, inspect?: Inspect<T>): T | number {
 		if (this.memoryOnly) return this.#refusal;
-		// Its answer was lost with the process that has made the first try.
+		// The reply to the first attempt was lost with the crashed process.
 		let lost: T | number | undefined = this.isRepeated() ? -EIO : undefined;
 		if (lost !== undefined && inspect === undefined) return lost;
 		let patience: Patience | undefined;
@@ -175,7 +191,8 @@ export class Guard {
 				const found: MutationFate<T> = lost === undefined ? NOT_DONE : inspect!(generation);
 				if (found === UNKNOWN) return -EIO;
 				if (found === NOT_DONE && !this.isCompleting && this.isAnswered()) return lost ?? -EINTR;
-				// After ESTALE the kernel makes the system call again. That try could be refused, though this one may have been made.
+				// After ESTALE the kernel repeats the system call. The repeat could be refused although this attempt took
+				// effect.
 				if (found === -ESTALE && lost !== -ESTALE) result = -EIO;
 				else result = this.#answerIn(generation, found === NOT_DONE ? run(generation) : found);
 			} finally {
@@ -191,9 +208,9 @@ export class Guard {
 	}
 
 	/**
-	 * Enters the gate in the current generation. When a mount has died, the overlay switches to the next one a moment before the gate does:
-	 * waits for the gate.
-	 * @returns the generation; 0 when not admitted
+	 * Enters the gate in the current generation. After a mount dies, the overlay switches slightly before the gate does,
+	 * so this waits for both to agree.
+	 * @returns The generation, or 0 if not admitted.
 	 */
 	#enter(): number {
 		const giveUpAtMs = performance.now() + this.waitMs;
@@ -207,14 +224,14 @@ export class Guard {
 	}
 
 	/**
-	 * The files of a mount that was replaced during the request lie on another device than the new root. Such an answer counts as lost with
-	 * its mount. A client must not get EXDEV for it: mv(1) would copy the file instead of renaming it.
+	 * Maps EXDEV to ENOTCONN if the mount was replaced during the request, because its files are then on a different
+	 * device than the new root. A client must not see that EXDEV: mv(1) would copy the file instead of renaming it.
 	 */
 	#answerIn<T>(generation: number, result: T): T | number {
 		return result === -EXDEV && this.#root.generation !== generation ? -ENOTCONN : result;
 	}
 
-	/** Whether a retry may soon get another answer: after a switch, from the remaining servers, or after a repair. */
+	/** Whether a retry may soon succeed: after a switch, on the remaining servers, or after a repair. */
 	#mayGoOn(result: unknown): boolean {
 		if (!isLost(result)) return false;
 		if (isCutOff(result)) this.#onCutOff();
@@ -224,17 +241,18 @@ export class Guard {
 	}
 
 	/**
-	 * Whether a late success has just taken reads from the copy back to a mount that gives nothing. GlusterFS answers a FLUSH even without a
-	 * quorum. The loop serves the copy again at its next turn.
+	 * Whether a late success has just moved reads from the mirror back to a dead mount. GlusterFS acknowledges FLUSH
+	 * even without quorum. The control loop switches to the mirror again on its next tick.
 	 */
 	#copyReturns(result: unknown): boolean {
 		return isCutOff(result) && (this.#root.uncoveredMsAgo ?? Infinity) < PATIENCE_MS;
 	}
 
 	/**
-	 * Runs a read in the current generation; -ENOTCONN without one, COPY_SERVES when the copy is current: only for operations that `withCopy`
-	 * then sends there. Waits for the first generation, and for a switch that took the mount away, and retries while the loss of a server has
-	 * not been noticed.
+	 * Runs a read in the current generation. Waits for the first generation and for a switch in progress, and retries
+	 * until a server failure has been detected.
+	 * @returns The result of `run`; -ENOTCONN if there is no backing; USE_MIRROR if the mirror is current. Only
+	 *   operations that `withMirror` redirects may return USE_MIRROR.
 	 */
 	read<T>(run: (generation: number) => T): T | number {
 		let patience: Patience | undefined;
@@ -251,7 +269,7 @@ export class Guard {
 			const result = this.#answerIn(generation, run(generation));
 			if (!isLost(result)) return result;
 			const moved = (): boolean => this.#root.generation !== generation;
-			// `moved` last: the copy serves before the gate refuses.
+			// Check `moved` last: the mirror becomes current before the gate starts refusing.
 			if (!this.#mayGoOn(result) && !this.#copyReturns(result) && !moved()) return result;
 			patience ??= new Patience(this.waitMs);
 			if (!patience.lasts(generation, result === -EIO)) return result;
@@ -261,14 +279,18 @@ export class Guard {
 		}
 	}
 
-	/** Sleeps until the gate is no longer `switching`, for `waitMs` at most. @returns whether the switch is over */
+	/**
+	 * Blocks while the gate is `switching`, for at most `waitMs`.
+	 * @returns Whether the switch has finished.
+	 */
 	awaitSwitch(): boolean {
 		if (this.#gate.enter(this.waitMs) !== 0) this.#gate.leave();
 		return this.#gate.state !== 'switching';
 	}
 
 	/**
-	 * As `read`, for requests that bring earlier changes to the servers. After a success the copy must not replace the mount: it lacks them.
+	 * Like `read`, for requests that flush earlier changes to the servers. A success switches reads back from the
+	 * mirror, which lacks those changes.
 	 */
 	finish<T>(run: (generation: number) => T): T | number {
 		return this.read(generation => {
@@ -279,8 +301,9 @@ export class Guard {
 	}
 
 	/**
-	 * As `read`, for what a change depends on, such as the content that a validator is to see. The copy may lack the newest: while it serves,
-	 * this waits for the mount as the change itself would, and is refused like it (-EROFS).
+	 * Like `read`, for data that a mutation depends on, such as content to validate. The mirror may be stale, so while
+	 * it is current this waits for the mount as the mutation would.
+	 * @returns -EROFS if the mount does not come back.
 	 */
 	readForChange<T>(run: (generation: number) => T): T | number {
 		let result = this.read(run);
@@ -289,8 +312,8 @@ export class Guard {
 	}
 
 	/**
-	 * As `read`, but retries for PATIENCE_MS when the mount gives no answer: for looking at a change that was made already. -EIO when the copy
-	 * serves then, which lacks the change.
+	 * Like `read`, but retries any `isLost` error for RETRY_TIMEOUT_MS. Used to read back a completed change.
+	 * @returns -EIO if the mirror, which lacks the change, is still current after that time.
 	 */
 	readPatiently<T>(run: (generation: number) => T): T | number {
 		const giveUpAtMs = performance.now() + PATIENCE_MS;

@@ -1,4 +1,4 @@
-/** Finds descriptors of the backing for node numbers, and checks that each is the node's file. */
+/** Resolves FUSE node IDs to descriptors in the backing, and verifies that each still refers to the same file. */
 import {isListed} from '../backing/open-or-create.ts';
 import {type GateReader} from '../membership/gate.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -19,17 +19,17 @@ import {type InodeTable} from './tables/inode-table.ts';
 const {ENOTCONN, ESTALE, ENOENT, EISDIR, ENOTDIR, ELOOP, ENXIO} = ERRNO;
 
 /**
- * STATX_BTIME: birth times tell files apart that had the same inode number one after the other.
- * No STATX_ATIME: after each read a private mount's kernel would ask the servers for the time of the last access, which they don't update
- * (`noatime` in src/gluster/volfile.ts). The kernel fills it in all the same.
+ * Adds STATX_BTIME, because birth times distinguish files that reuse an inode number.
+ * Omits STATX_ATIME, because after each read the private mount would query the servers for an access time that they
+ * never update (`noatime` in src/gluster/volfile.ts). The kernel fills in the field anyway.
  */
 const MASK = (STATX_BASIC_STATS & ~0x20) | 0x800;
-/** PATH_MAX / 2: no path is deeper. An outdated table may contain a loop of directories, which ends here. */
+/** PATH_MAX / 2, the maximum path depth. Also ends the walk if a stale table contains a directory cycle. */
 const DEPTH_MAX = 2048;
-/** How often to look for a file that is renamed meanwhile. */
+/** Attempts to resolve a file that is being renamed concurrently. */
 const TRIES = 3;
 
-/** A part of a listing, some 1,500 names, how many parts are searched for a renamed file, and for how long: a client waits for it. */
+/** Limits of the search for a renamed file, during which a client waits. One chunk holds about 1,500 names. */
 const PART_BYTES = 65536;
 const SEARCHED_PARTS = 4;
 const SEARCH_MS = 1000;
@@ -37,24 +37,26 @@ const SEARCH_MS = 1000;
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 
 /**
- * Attributes of a name in a directory; for a symbolic link, its own. A private mount may have cached them for 0.1 s.
- * @param kept accepts the attributes that came with the name, even if the file has been written to since
+ * Calls statx(2) on a name without following symbolic links. A private mount may return attributes up to 0.1 s old.
+ * @param allowStale Accept the attributes cached with the dentry, even if the file has been written since.
+ * @returns 0 or a negative errno.
  */
 export const statAt = (directory: number, name: CString, into: Buffer, kept = false): number =>
 	statx(directory, name, AT.SYMLINK_NOFOLLOW | AT.NO_AUTOMOUNT | (kept ? AT.STATX_DONT_SYNC : 0), into, MASK);
 
 /**
- * Attributes of a descriptor, also of an O_PATH one.
- * @param fresh asks the backing, whatever the kernel has cached
+ * Calls statx(2) on a descriptor, which may be an O_PATH descriptor.
+ * @param fresh Bypass the kernel's attribute cache.
+ * @returns 0 or a negative errno.
  */
 export const statDescriptor = (fd: number, into: Buffer, fresh = false): number =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | (fresh ? AT.STATX_FORCE_SYNC : 0), into, MASK);
 
-/** Attributes of a descriptor from the kernel's cache, without asking the backing. */
+/** Like `statDescriptor`, but uses only the kernel's cache and never queries the backing. */
 export const statKept = (fd: number, into: Buffer): number =>
 	statx(fd, EMPTY_PATH, AT.EMPTY_PATH | AT.STATX_DONT_SYNC, into, MASK);
 
-/** @returns the first name in the directory for which `isIt` holds; undefined if there is none in its first SEARCHED_PARTS parts or within SEARCH_MS */
+/** Returns the first name in the directory that matches. Stops after SEARCH_CHUNKS chunks or SEARCH_MS. */
 const findName = (directory: number, isIt: (name: CString) => boolean): CString | undefined => {
 	const fd = reopen(directory, O.RDONLY | O.DIRECTORY);
 	if (fd < 0) return undefined;
@@ -78,16 +80,20 @@ const findName = (directory: number, isIt: (name: CString) => boolean): CString 
 	return found;
 };
 
-/** Whether cached names and attributes may be older than the last lock. */
+/** Reports whether cached dentries and attributes may predate the last lock. */
 type Staleness = Pick<
 	Freshness,
 	'isShared' | 'mustRevalidateAttributes' | 'mustRevalidateNames' | 'dentriesMayBeStale' | 'locks'
 >;
 
-/** Of a file that has left its name and still exists. Not ESTALE, which also stands for one that is gone. */
+/** Result for a file that still exists under another name. Distinct from ESTALE, which also covers deleted files. */
 export const MOVED = -ERRNO.EREMCHG;
 const BY_HANDLE = 1;
 
+/**
+ * Opens and stats inodes by their last known name, falling back to open handles. All methods report failure as a
+ * negative errno.
+ */
 export class Nodes {
 	readonly #inodes: InodeTable;
 	readonly #handles: HandleTable;
@@ -98,7 +104,7 @@ export class Nodes {
 	readonly #identity = newIdentity();
 	readonly #statx = Buffer.alloc(STATX_SIZE);
 
-	/** @param doubts undefined: the backing is always believed */
+	/** @param revalidation Omit to always trust the backing's replies. */
 	constructor(
 		inodes: InodeTable,
 		handles: HandleTable,
@@ -114,7 +120,10 @@ export class Nodes {
 		this.#gate = doubts?.gate;
 	}
 
-	/** Runs `use` with an O_PATH descriptor of the directory in that generation. @returns its result, or a negative errno */
+	/**
+	 * Runs `use` with an O_PATH descriptor of a directory in the given generation.
+	 * @returns The result of `use`; -ESTALE if the directory has moved or is gone; another negative errno.
+	 */
 	inDirectory<T>(nodeid: number, generation: number, use: (fd: number) => T): T | number {
 		const pinned = this.#pinDirectory(nodeid, generation);
 		if (typeof pinned === 'number') return this.#withOpenFile(nodeid, generation, pinned, use);
@@ -126,10 +135,11 @@ export class Nodes {
 	}
 
 	/**
-	 * Runs `use` with a descriptor of the node's file, good for calls that take O_PATH descriptors (or their path in /proc).
-	 * @param byName whether a path must lead to the file, which is to be changed: one that has left its name is then not taken from who has it
-	 * open. Another node may have renamed it, to keep it as it is
-	 * @returns its result; -ESTALE when the file has left its name: the kernel then looks the path up again
+	 * Runs `use` with a descriptor of the inode's file. It may be an O_PATH descriptor.
+	 * @param byName Do not fall back to an open handle if the file has lost its name. Set this for modifications:
+	 *   another node may have renamed the file in order to preserve it.
+	 * @returns The result of `use`; -ESTALE if the name no longer refers to the file (the kernel then repeats the path
+	 *   walk); another negative errno.
 	 */
 	withFile<T>(nodeid: number, generation: number, use: (fd: number) => T, byName = false): T | number {
 		if (this.#inodes.typeOf(nodeid) === S_IFDIR) return this.inDirectory(nodeid, generation, use);
@@ -151,10 +161,11 @@ export class Nodes {
 	}
 
 	/**
-	 * Puts the node's attributes into `into`.
-	 * @param looked called after a lookup by name, with the directory and the time at which the lookup began, by performance.now()
-	 * @param mustHaveName whether the name counts even if the file is open: MOVED if it exists elsewhere
-	 * @returns 0; BY_HANDLE if the file has left its name, and is open; or a negative errno
+	 * Reads an inode's attributes into `into`, a `struct statx`.
+	 * @param onLookup Called after a lookup by name, with the parent's node ID and descriptor and the start time from
+	 *   performance.now().
+	 * @param mustHaveName Return MOVED instead of using an open handle if the file now has another name.
+	 * @returns 0; BY_HANDLE if the file has lost its name but is still open; or a negative errno.
 	 */
 	attributes(
 		nodeid: number,
@@ -163,7 +174,7 @@ export class Nodes {
 		looked: (parent: number, directory: number, sinceMs: number) => void,
 		mustHaveName = false,
 	): number {
-		// A directory that was removed on this node. It may still be open, or be a working directory.
+		// The directory was removed on this node, but may still be open or be a working directory.
 		if (this.#inodes.typeOf(nodeid) === S_IFDIR && this.#inodes.placeOf(nodeid) === undefined)
 			return this.inDirectory(nodeid, generation, fd => this.descriptorNow(fd, into));
 		const result = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
@@ -179,32 +190,36 @@ export class Nodes {
 		);
 	}
 
-	/** `statAt`, with ENOENT `confirmed`. */
+	/** Like `statAt`, but checks an ENOENT with `confirmEnoent`. */
 	nameCached(directory: number, name: Buffer, into: Buffer, kept = false): number {
 		return this.confirmed(statAt(directory, name, into, kept), directory, name);
 	}
 
-	/** `nameCached`, with attributes no older than the last lock on this node. */
+	/** Like `statNameCached`, but the result is no older than the last lock on this node. */
 	nameNow(directory: number, parent: number, name: Buffer, into: Buffer): number {
 		const asked = this.#askInDoubt(directory, parent, name);
 		return asked < 0 ? asked : this.nameCached(directory, name, into);
 	}
 
-	/** `nameCached`, after asking the backing for the name, whatever its kernel has cached. */
+	/** Like `statNameCached`, but always revalidates the dentry with the servers first. */
 	nameAnew(directory: number, parent: number, name: Buffer, into: Buffer): number {
 		const asked = this.#ask(directory, parent, name);
 		return asked < 0 ? asked : this.nameCached(directory, name, into);
 	}
 
-	/** Whether ENOENT may be untrue. GlusterFS says it of a file that exists, while fewer servers than a quorum have the file. (ADR-0076) */
+	/**
+	 * Whether ENOENT may be spurious. GlusterFS returns it for a file that exists on fewer servers than a quorum
+	 * (ADR-0076).
+	 */
 	get mayDeny(): boolean {
 		return this.#freshness.isShared && this.#gate?.isHealed === false;
 	}
 
 	/**
-	 * Checks an ENOENT against the directory's listing, which comes from a server that has missed nothing.
-	 * @param result of a call that looks the name up
-	 * @returns `result`; -ENOTCONN, GlusterFS's usual answer for such a file, if the name is listed or the listing fails
+	 * Checks an ENOENT against the directory listing, which comes from an up-to-date server.
+	 * @param result Result of a call that looked up the name.
+	 * @returns `result`, or -ENOTCONN if the name is listed or the listing fails. ENOTCONN is GlusterFS's usual error
+	 *   for such a file.
 	 */
 	confirmed(result: number, directory: number, name: Buffer): number {
 		if (result !== -ENOENT || !this.mayDeny) return result;
@@ -213,26 +228,30 @@ export class Nodes {
 		return listed === false || listed === -ESTALE ? result : -ENOTCONN;
 	}
 
-	/** Attributes of a descriptor, no older than the last lock on this node. */
+	/** Like `statDescriptor`, but the result is no older than the last lock on this node. */
 	descriptorNow(fd: number, into: Buffer): number {
 		return statDescriptor(fd, into, this.#freshness.mustRevalidateAttributes);
 	}
 
-	/** Opens the node's file. @returns a descriptor or a negative errno */
+	/**
+	 * Opens an inode's file and checks that its name still refers to that inode.
+	 * @param flags open(2) flags. O_CREAT and O_EXCL are ignored.
+	 * @returns A descriptor that the caller must close; -ESTALE as in `withFile`; another negative errno from openat(2).
+	 */
 	open(nodeid: number, generation: number, flags: number): number {
 		return this.withFile(nodeid, generation, fd => reopen(fd, flags), (flags & O.TRUNC) !== 0);
 	}
 
 	/**
-	 * As `open`, for a file that was open in the mount before. Nobody has told this node if another one has renamed the file since: then it is
-	 * looked for among the names of its last known directory.
+	 * Like `open`, for a file that was open in an earlier generation. If another node has renamed it since, searches its
+	 * last known directory.
 	 */
 	openAgain(nodeid: number, generation: number, flags: number): number {
 		const fd = this.open(nodeid, generation, flags);
 		const place = fd === -ESTALE ? this.#inodes.placeOf(nodeid) : undefined;
 		if (place === undefined) return fd;
 		return this.inDirectory(place.parent, generation, directory => {
-			// A private mount has cached the attributes with the names.
+			// The private mount caches the attributes along with the listing.
 			const name = findName(
 				directory,
 				each => statAt(directory, each, this.#statx, true) === 0 && this.#is(nodeid, this.#statx),
@@ -240,7 +259,7 @@ export class Nodes {
 			if (name === undefined) return -ESTALE;
 			const found = this.#openPath(directory, name, nodeid);
 			if (found < 0) return found === -ENOENT ? -ESTALE : found;
-			// While the kernel may follow the former name the table keeps it, so that a request by that name gets ESTALE.
+			// Keep the old name while the kernel may have it cached, so that a request by that name gets ESTALE.
 			if (this.#inodes.toldMsAgo(nodeid) >= DENTRY_MAX_MS + DENTRY_MARGIN_MS)
 				this.#inodes.moved(nodeid, place.parent, name);
 			const opened = reopen(found, flags);
@@ -250,9 +269,10 @@ export class Nodes {
 	}
 
 	/**
-	 * Opens the node's regular file by its name, checks that it is this file, and puts its attributes into `into`. Takes one openat(2) and one
-	 * statx(2) less than `open`. Not for O_TRUNC, which would empty another file that has the name by now.
-	 * @returns a descriptor or a negative errno
+	 * Opens a regular file by name, verifies its identity and reads its attributes into `into`. Saves one openat(2) and
+	 * one statx(2) compared with `open`.
+	 * @param flags Must not include O_TRUNC, which would truncate a different file that has taken the name.
+	 * @returns A descriptor that the caller must close, or a negative errno.
 	 */
 	openFile(nodeid: number, generation: number, flags: number, into: Buffer): number {
 		const opened = this.#atPlace(nodeid, generation, (directory, {parent, name}) => {
@@ -262,7 +282,7 @@ export class Nodes {
 					? this.#askInDoubt(directory, parent, name)
 					: this.#ask(directory, parent, name);
 			if (asked < 0) return asked;
-			// A FIFO or symbolic link may have the name now: don't wait for it, nor follow it.
+			// The name may now be a FIFO or symbolic link. Do not block on it or follow it.
 			const fd = openat(directory, name, flags | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC);
 			if (fd < 0) return fd === -ELOOP || fd === -ENXIO || fd === -EISDIR ? -ESTALE : fd;
 			const result = statDescriptor(fd, into);
@@ -271,8 +291,8 @@ export class Nodes {
 			return result < 0 ? result : -ESTALE;
 		});
 		if (opened >= 0) return opened;
-		// After a lock, and before it is written, the kernel must look the name up again. The file that had the name before is only for processes
-		// that have it open.
+		// After a lock, or before a write, the kernel must look up the name again. The file that previously had the name
+		// is only for processes that already have it open.
 		const isToFollowName = this.#freshness.dentriesMayBeStale || (flags & O.ACCMODE) !== O.RDONLY;
 		if (isToFollowName && this.#inodes.placeOf(nodeid) !== undefined) return opened;
 		return this.#withOpenFile(nodeid, generation, opened, held => {
@@ -284,7 +304,7 @@ export class Nodes {
 		});
 	}
 
-	/** @returns an O_PATH descriptor; -ESTALE if the name leads to another file than the node's; another negative errno */
+	/** Returns an O_PATH descriptor, -ESTALE if the name refers to a different file, or another negative errno. */
 	#openPath(directory: number, name: Buffer, nodeid: number): number {
 		const fd = openat(directory, name, PATH_ONLY);
 		if (fd < 0) return fd;
@@ -294,7 +314,7 @@ export class Nodes {
 		return result < 0 ? result : -ESTALE;
 	}
 
-	/** Makes the kernel of a private mount look the name up again. A local filesystem's names are always current. */
+	/** Forces the private mount to look up the name again. The dentries of a local filesystem are always current. */
 	#ask(directory: number, parent: number, name: Buffer): number {
 		if (!this.#freshness.isShared) return 0;
 		const {locks} = this.#freshness;
@@ -303,7 +323,7 @@ export class Nodes {
 		return result;
 	}
 
-	/** The same, but only if the private mount may have cached the name before the last lock. */
+	/** Revalidates only if the private mount may have cached the name before the last lock. */
 	#askInDoubt(directory: number, parent: number, name: Buffer): number {
 		if (!this.#freshness.mustRevalidateNames) return 0;
 		const isKnown = this.#asked?.has({parent, reuse: this.#inodes.reuseOf(parent), name}) === true;
@@ -314,7 +334,7 @@ export class Nodes {
 		return this.#inodes.is(nodeid, readIdentity(attributes, this.#identity));
 	}
 
-	/** Runs `look` where the table has the file, and again if the table has changed meanwhile. */
+	/** Runs `use` at the inode's last known dentry, and retries if the inode is renamed concurrently. */
 	#atPlace<T extends object | number>(
 		nodeid: number,
 		generation: number,
@@ -333,7 +353,7 @@ export class Nodes {
 		return -ESTALE;
 	}
 
-	/** If the file has left its name, uses the descriptor of a handle that still has it open. */
+	/** After ESTALE, falls back to the descriptor of a handle that still has the file open. */
 	#withOpenFile<T>(
 		nodeid: number,
 		generation: number,
@@ -362,7 +382,7 @@ export class Nodes {
 		else this.#directories.unpin(pinned);
 	}
 
-	/** Walks up to the nearest cached directory, then down again, and checks each directory on the way. */
+	/** Walks up to the nearest cached directory, then back down, verifying each directory on the way. */
 	#pinDirectory(nodeid: number, generation: number): PinnedDirectory | number {
 		const missing: {readonly nodeid: number; readonly name: Buffer}[] = [];
 		let at = nodeid;
@@ -388,7 +408,7 @@ export class Nodes {
 	#openDirectory(parent: number, nodeid: number, name: Buffer, generation: number): PinnedDirectory | number {
 		const key = this.#key(nodeid, generation);
 		const fd = openat(parent, name, PATH_ONLY | O.DIRECTORY);
-		// Another file has the name now. After ESTALE the kernel looks the path up again.
+		// Another file has taken the name. ESTALE makes the kernel repeat the path walk.
 		if (fd === -ENOENT || fd === -ENOTDIR || fd === -ELOOP) return -ESTALE;
 		if (fd < 0) return fd;
 		const result = statDescriptor(fd, this.#statx);

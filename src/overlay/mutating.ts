@@ -1,13 +1,13 @@
-/** The requests that change the filesystem. */
+/** Classifies FUSE requests by whether they modify the filesystem. */
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
 import {O} from '../posix/files.ts';
 
-/** `by flags`: OPEN, which changes it if its flags are for writing. */
+/** `by flags` applies to OPEN, which is a mutation if it opens for writing. */
 type Mutates = 'always' | 'never' | 'by flags';
 
 /**
- * Whether a request changes the filesystem; an opcode without an answer does not compile. Locks don't: a read-only filesystem grants them,
- * too. FSYNC and FLUSH carry only changes that were admitted before.
+ * The type check forces an entry for every opcode. Locks are not mutations, since a read-only filesystem grants them
+ * too. FSYNC and FLUSH only carry changes that were already admitted.
  */
 const MUTATES = {
 	LOOKUP: 'never',
@@ -67,9 +67,9 @@ const ALWAYS_MUTATES = new Array<boolean>(OPCODE_LIMIT).fill(false);
 for (const [name, mutates] of Object.entries(MUTATES))
 	ALWAYS_MUTATES[OPCODE[name as OpcodeName]] = mutates === 'always';
 
-/** Whether all requests of this opcode mutate, whatever their arguments. */
+/** Whether every request with this opcode is a mutation, regardless of its arguments. */
 export const alwaysMutates = (opcode: number): boolean => ALWAYS_MUTATES[opcode] ?? false;
 
-/** Whether OPEN or CREATE with these flags is for writing. */
+/** Whether open(2) flags request write access or truncation. */
 export const opensForWriting = (flags: number): boolean =>
 	(flags & O.ACCMODE) !== O.RDONLY || (flags & O.TRUNC) !== 0;

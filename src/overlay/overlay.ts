@@ -1,4 +1,6 @@
-/** The main thread's side of the overlay: mounts it, switches generations, publishes sentinels, unmounts it. */
+/**
+ * The main thread's interface to the overlay: mounts it, switches generations, publishes sentinels and unmounts it.
+ */
 import {readFileSync} from 'node:fs';
 import {extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -30,52 +32,48 @@ import {type EchoOverlay, type KnownFile} from '../inotify/replay.ts';
 import {admitEcho} from './stages/inotify-replay.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
-// Options of `mountOverlay`.
-
+/** Options of `mountOverlay`. */
 export interface OverlayOptions {
-	/** The previous hekafsd's state; undefined: the filesystem is mounted anew. */
+	/** State of the previous hekafsd, whose mount is taken over. Omit to create a new mount. */
 	readonly left?: LeftOverlay | undefined;
 	readonly mountpoint: string;
 	readonly gateBuffer: SharedArrayBuffer;
 	/** How long a mutation waits while the gate is `switching`. */
 	readonly writeWaitMs: number;
-	/** After this time a request is answered with ETIMEDOUT. Waiting for a lock has no deadline. */
+	/** Requests that take longer fail with ETIMEDOUT. Does not apply to waiting for a lock. */
 	readonly deadlineMs: number;
-	/** For classes of requests that have a deadline of their own. */
+	/** Overrides `deadlineMs` per request class. */
 	readonly deadlines?: Deadlines;
 	readonly workers?: number;
-	/** Directory of this node's verified copy (src/mirror/). Without it, no copy is served. */
+	/** Directory of this node's mirror (src/mirror/). Without it, reads never fall back to a mirror. */
 	readonly copyDirectory?: string;
 	/** How long the kernel may cache attributes of the backing's files. Default 800. */
 	readonly attrTimeoutMs?: number;
 	/** How long the kernel may cache dentries of the backing's files. Default 800. */
 	readonly entryTimeoutMs?: number;
-	/** The number of the last change before this run; the journal counts on from it. Default 0. */
+	/** Last journal counter of the previous run. Default 0. */
 	readonly journalFrom?: number;
-	/** Validates new content of files; see `Overlay.validate`. Without it, nothing is validated. */
+	/** Validates new file content; see `Overlay.validate`. Omit to disable validation. */
 	readonly validation?: Validation;
-	/** Called with each word that root writes to `.hekafs/control`. */
+	/** Called with each command that root writes to `.hekafs/control`. */
 	readonly onControl: (word: string) => void;
-	/** Called when a request has found the mount without a server, or dead. */
+	/** Called when a request finds that the mount has lost a server or has died. */
 	readonly onCutOff?: () => void;
-	/** Called with a sentence for the log: a bug, a dead thread, a lost lock. */
+	/** Called with a log message about a bug, a dead thread or a lost lock. */
 	readonly onProblem?: (problem: string) => void;
 }
 
 const DEFAULT_CACHE_MS = 800;
 
-/** The cache times from the options, or the defaults. */
 const cacheTimesOf = ({
 	attrTimeoutMs = DEFAULT_CACHE_MS,
 	entryTimeoutMs = DEFAULT_CACHE_MS,
 }: OverlayOptions): CacheTimes => ({attrTimeoutMs, entryTimeoutMs});
 
-// Figures of the overlay.
-
 interface OverlayStats extends SessionStats {
-	/** 0: no backing. */
+	/** 0 if there is no backing. */
 	readonly generation: number;
-	/** Inodes that the kernel references, and the directories above them. */
+	/** Inodes that the kernel references, plus their ancestors. */
 	readonly nodes: number;
 	readonly names: number;
 	/** Open handles, including those for POSIX locks. */
@@ -86,41 +84,41 @@ interface OverlayStats extends SessionStats {
 	readonly switches: number;
 }
 
-// The limit of open handles: each takes a descriptor of the process.
-
 const DEFAULT_DESCRIPTORS = 1024;
-/** Descriptors for cached directories, sockets, logs, the device, and short-lived ones of the workers. */
+/** Descriptors reserved for cached directories, sockets, logs, /dev/fuse and temporary use by workers. */
 const RESERVED_DESCRIPTORS = DIRECTORIES_MAX + 512;
 const HANDLES_MIN = 256;
 
-/** The soft limit of open descriptors, which Node.js raises to the hard one when it starts. */
+/** Reads the soft RLIMIT_NOFILE, which Node.js raises to the hard limit at startup. */
 const descriptorLimit = (): number => {
 	const limits = readFileSync('/proc/self/limits', 'latin1');
 	const soft = /^Max open files\s+(\d+)/m.exec(limits)?.[1];
 	return soft === undefined ? DEFAULT_DESCRIPTORS : Number(soft);
 };
 
-/** @returns most open handles at a time, by this process's limit of descriptors */
+/** Each open handle uses one descriptor, so the descriptor limit bounds the handle table. */
 const handlesMax = (): number =>
 	Math.min(HANDLES_MAX, Math.max(HANDLES_MIN, descriptorLimit() - RESERVED_DESCRIPTORS));
 
-// Makes the kernel drop the attributes of all files: of the root and the first files at once, of the others in later turns.
-
-/** Invalidations per turn of the event loop. */
+/** Invalidations per event loop iteration. */
 const AT_ONCE = 256;
 
+/**
+ * Invalidates the kernel's attributes of all inodes: the root and the first batch synchronously, the rest in the
+ * background.
+ */
 class AttributeDrops {
 	readonly #nodes: () => Generator<number>;
 	readonly #drop: (nodeid: number) => void;
 	#left: Generator<number> | undefined;
 
-	/** @param nodes all files that the kernel knows. @param drop drops the attributes of one; never blocks */
+	/** @param invalidate Invalidates one inode. Must not block. */
 	constructor(nodes: () => Generator<number>, drop: (nodeid: number) => void) {
 		this.#nodes = nodes;
 		this.#drop = drop;
 	}
 
-	/** Starts again with all files. */
+	/** Starts or restarts from the first inode. */
 	start(): void {
 		const running = this.#left !== undefined;
 		this.#left = this.#nodes();
@@ -132,7 +130,7 @@ class AttributeDrops {
 		this.#left = undefined;
 	}
 
-	/** Lets other work run in between. */
+	/** Yields to the event loop between batches. */
 	#later(): void {
 		setImmediate(() => {
 			this.#some();
@@ -152,65 +150,78 @@ class AttributeDrops {
 	}
 }
 
+/** A mounted overlay, as seen from the main thread. */
 export interface Overlay extends EchoOverlay, AsyncDisposable {
 	readonly closed: Session['closed'];
 	/**
-	 * Serves new requests from this generation. An open handle is reopened on its next use: the file with the same inode number, else
-	 * ESTALE. Locks move at once; resolves when they have moved.
-	 * @param generation a number that was never used before, even if the same directory comes back: it tells descriptors apart
-	 * @param heldFrom the first generation whose locks no other node can have taken before the server set changed
-	 * @throws HekafsError HEKAFS_MOUNT_LOST, HEKAFS_TIMEOUT: the previous generation stays current; HEKAFS_INTERNAL: the number was used
-	 * before
+	 * Serves new requests from the given generation. Locks move immediately, and the promise resolves when they have
+	 * moved. Other open handles are reopened by inode number on their next use, or fail with ESTALE.
+	 * @param generation Must be new, even for the same directory, because it identifies the mount that a descriptor
+	 *   belongs to.
+	 * @param heldFrom First generation whose locks no other node can have acquired before the server set changed.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST or HEKAFS_TIMEOUT, leaving the previous generation current; HEKAFS_INTERNAL
+	 *   if the number was used before.
 	 */
 	switchTo(generation: number, root: MountedRoot, heldFrom?: number): Promise<void>;
 	/**
-	 * Checks this node's locks, or takes them anew.
-	 * @returns whether `are` holds for all of them; false when the mount does not answer in time
+	 * Checks or reacquires this node's locks.
+	 * @returns Whether the condition holds for all locks. False if the mount does not respond in time.
 	 */
 	haveLocks(are: LocksAre): Promise<boolean>;
 	/**
-	 * Serves reads from this node's copy, at once. The current generation stays mounted for `serveMount`. The gate must not be open.
-	 * @returns false when there is none; then nothing has changed
+	 * Switches reads to this node's mirror immediately. The current generation stays mounted for `serveMount`. The gate
+	 * must not be open.
+	 * @returns False, without any change, if there is no mirror.
 	 */
 	serveCopy(): boolean;
 	/** Serves reads from the current generation again. */
 	serveMount(): void;
 	/**
-	 * How many ms ago a change last succeeded through the mount while a copy was served, which ended serving the copy; undefined: never.
+	 * Time since a successful change through the mount last switched reads back from the mirror. Undefined if that never
+	 * happened.
 	 */
 	readonly mountAnsweredMsAgo: number | undefined;
-	/** The `ChangedRing` in which the serving threads report changes. */
+	/** Buffer of the queue through which worker threads report changes to the mirror. */
 	readonly changed: SharedArrayBuffer;
 	/** Removes the backing: reads fail with ENOTCONN, mutations with EROFS. */
 	detach(): void;
-	/** Sets the texts of the sentinels, by name; a missing name gets an empty text. The gate decides which sentinels exist. */
+	/**
+	 * Sets the content of the sentinels by name. Omitted sentinels become empty. The gate decides which sentinels exist.
+	 */
 	publish(texts: Readonly<Record<string, string>>): void;
-	/** To be called with what other nodes have changed. */
+	/**
+	 * Call with the journal records of other nodes, so that a name they assign is not mistaken for a resurrected one.
+	 */
 	learn(records: readonly JournalRecord[]): void;
-	/** Starts the thread of the next generation, ahead of a change of the server set. Resolves when the thread is ready. */
+	/**
+	 * Starts the next generation's root thread ahead of a change of the server set. Resolves when the thread is ready.
+	 */
 	makeReady(): Promise<void>;
 	/**
-	 * Keeps a thread ready for the next generation while writers wait for one.
-	 * @param wanted whether they wait; if not, an unused thread ends soon
+	 * Keeps a root thread ready while writers wait for the next generation.
+	 * @param isExpected Whether writers are waiting. If false, an unused thread exits soon.
 	 */
 	expect(wanted: boolean): void;
-	/** From now on, validates new content of files whose paths match one of these patterns. */
+	/** Sets the path patterns of the files whose new content is validated. */
 	validate(patterns: readonly string[]): void;
-	/** Records that the requests leave for the journal. */
+	/** Journal records produced by the worker threads. */
 	readonly records: JournalRing;
 	stats(): OverlayStats;
 	/** The locks that this node's clients hold or wait for. Reads only memory, so it works while the mount hangs. */
 	listLocks(): readonly LocalLock[];
-	/** Answered requests since the start, by opcode. */
+	/** Returns statistics of completed requests since the start, by opcode. */
 	readonly tallied: Session['tallied'];
-	/** Where the next hekafsd finds what it needs if this one is killed. */
+	/** Where the next hekafsd finds the shared state if this process crashes. */
 	readonly places: OverlayPlaces;
 	/**
-	 * Answers what was asked, and leaves further requests to the next hekafsd, or to `goOn`.
-	 * @returns undefined when something takes longer than `limitMs`; then nothing has changed
+	 * Finishes the requests in flight and stops reading new ones, which wait for the next hekafsd or for `resume`.
+	 * @returns The handover state, or undefined (with serving resumed) if draining takes longer than `limitMs`.
 	 */
 	leave(limitMs: number): Promise<LeftOverlay | undefined>;
-	/** Serves again, or begins to serve what another hekafsd has left. @param left what `leave` of this one has returned */
+	/**
+	 * Resumes serving after `suspend`, or starts serving a mount taken over from another hekafsd.
+	 * @param handover The result of this overlay's `suspend`, if any.
+	 */
 	goOn(left?: Pick<LeftOverlay, 'session'>): void;
 	unmount(): Promise<void>;
 }
@@ -219,20 +230,21 @@ const debug = createDebug('hekafs:overlay');
 
 const END_TIMEOUT_MS = 1000;
 /**
- * How long a switch waits until the new mount has the locks. A locked file that can't be opened, as in split brain, would otherwise hold up
- * all writers until they are refused (`--write-wait`). The thread goes on, and each handle checks its locks before its next use.
+ * How long a switch waits for the locks to move. Without a limit, a locked file that cannot be opened (as in split
+ * brain) would stall all writers until `--write-wait` expires. The root thread keeps trying, and each handle checks
+ * its locks before its next use.
  */
 const LOCKS_MOVE_MS = 5000;
 
 const MODULE = new URL(`serving-thread${extname(import.meta.url)}`, import.meta.url);
-/** The program of the threads that use the tables. */
+/** Path of the worker threads' module, whose code determines the layout of the shared tables. */
 export const OVERLAY_PROGRAM = fileURLToPath(MODULE);
 
 const isWorkerMessage = (message: unknown): message is WorkerMessage =>
 	typeof message === 'object' &&
 	message !== null &&
 	'kind' in message &&
-	(message.kind === 'control' || message.kind === 'cut off');
+	(message.kind === 'control' || message.kind === 'disconnected');
 
 interface OverlayParts {
 	readonly mountpoint: string;
@@ -263,9 +275,9 @@ class MountedOverlay implements Overlay {
 	readonly #roots = new Set<GenerationRoot>();
 	readonly #used = new Set<number>();
 	#current: GenerationRoot | undefined;
-	/** Each time the copy serves, it is another generation: its listings may have changed in between. */
+	/** Each switch to the mirror gets a new generation, because its listings may have changed in between. */
 	#copiesServed = 0;
-	/** Requests so far, and when it was last seen that there are more. */
+	/** Request count at the last idle check, and when it last increased. */
 	#requests = 0;
 	#usedAtMs = performance.now();
 	readonly #next: NextRoot;
@@ -279,7 +291,7 @@ class MountedOverlay implements Overlay {
 		this.mountpoint = parts.mountpoint;
 		this.places = {session: session.places, tables: placesOfTables(parts.state)};
 		this.#pin = pin;
-		// Its failure is told by `mountOverlay`, or means that the mount is gone.
+		// A failure is either reported by `mountOverlay` or means that the mount is gone.
 		pin.catch(() => undefined);
 		void session.closed.then(async () => this.#release());
 		this.#state = parts.state;
@@ -327,14 +339,14 @@ class MountedOverlay implements Overlay {
 		if (copyOf(this.#root.generation) !== 0) return true;
 		const attributes = new CopyView(this.#copyDirectory).rootAttributes();
 		if (attributes === undefined) return false;
-		debug('the copy');
+		debug('serving reads from the mirror');
 		this.#root.cover(copyGeneration(++this.#copiesServed), attributes);
 		this.#drops.start();
 		return true;
 	}
 
 	serveMount(): void {
-		debug('the mount again');
+		debug('serving reads from the mount');
 		if (copyOf(this.#root.generation) !== 0)
 			if (this.#current === undefined) this.#root.detach();
 			else this.#root.uncover(this.#current.generation, false);
@@ -383,7 +395,7 @@ class MountedOverlay implements Overlay {
 	learn(records: readonly JournalRecord[]): void {
 		for (const {operation, path, to, errno, after} of records) {
 			if (to === null || errno !== 0 || after === null) continue;
-			// After a link, both names are wanted.
+			// After a link, both names are legitimate.
 			for (const name of operation === 'rename' ? [to] : [to, path])
 				if (name !== null) this.#tables.left.givenElsewhere(BigInt(`0x${after.ino}`), name);
 		}
@@ -438,7 +450,7 @@ class MountedOverlay implements Overlay {
 	async unmount(): Promise<void> {
 		this.#drops.stop();
 		this.#next.drop();
-		// The pin waits for that in a mount that was left and never served.
+		// On a mount that was taken over but never served, the pin's open(2) is still waiting for a reply.
 		this.goOn();
 		await this.#release();
 		await this.#session.unmount();
@@ -459,9 +471,9 @@ class MountedOverlay implements Overlay {
 }
 
 /**
- * Mounts the overlay. Until the first `switchTo` it answers sentinels and refuses everything else. Sets the process's umask to 0: the
- * kernel has already applied the caller's umask to the mode of a new file.
- * @throws HekafsError as `mountSession`
+ * Mounts the overlay. Until the first `switchTo`, it serves only the sentinels.
+ * Sets the process umask to 0, because the kernel has already applied the caller's umask to the mode of a new file.
+ * @throws HekafsError See `mountSession`.
  */
 export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> => {
 	process.umask(0);
@@ -481,7 +493,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 		onCutOff,
 		copyDirectory,
 	} = options;
-	// Resolve it before mounting: afterwards the path leads into the overlay.
+	// Resolve the path before mounting, because afterwards it leads into the overlay.
 	const mountpoint = resolveMountpoint(options.mountpoint);
 	tables.ring.startAt(options.journalFrom ?? 0);
 	const times = cacheTimesOf(options);
@@ -514,7 +526,7 @@ export const mountOverlay = async (options: OverlayOptions): Promise<Overlay> =>
 	});
 	desk?.notifyBy(session.notifier);
 	const pin = VirtualPin.take(mountpoint, session.connection);
-	// Nobody serves a mount that was left before `goOn`.
+	// A mount that was taken over is not served until `resume`, so waiting here would deadlock.
 	if (left === undefined) await pin;
 	return new MountedOverlay({mountpoint, session, pin, state, tables, deadlineMs, copyDirectory, onProblem});
 };

@@ -1,4 +1,4 @@
-/** Makes journal records on a serving thread: who did what to which path, and with which result. */
+/** Creates journal records on a worker thread: the caller, operation, path and result of each change. */
 import {readFileSync} from 'node:fs';
 import {type Caller} from '../fuse/filesystem.ts';
 import {encodeRecord, type FileState, type JournalRecord, type Operation} from '../journal/format.ts';
@@ -7,12 +7,16 @@ import {type InodeTable, pathOf, type Where} from './tables/inode-table.ts';
 import {type JournalRing} from './tables/journal-ring.ts';
 import {type WriteCounts} from './tables/write-counts.ts';
 
-/** How long a process's name is cached: the kernel reuses process ids. */
+/** Lifetime of a cached process name. It is short because the kernel reuses PIDs. */
 const COMMAND_MAX_AGE_MS = 2000;
 const COMMANDS_MAX = 256;
-/** Longest wait for the journal. A write to reachable servers takes less; with --write-wait it stays below the deadline of an operation. */
+/**
+ * Timeout for a journal flush. A write to reachable servers is faster, and the sum with --write-wait stays below the
+ * request deadline.
+ */
 const WRITTEN_LIMIT_MS = 1500;
 
+/** Pushes the journal records of one worker thread into the shared ring. */
 export class Recorder {
 	readonly #ring: JournalRing;
 	readonly #inodes: InodeTable;
@@ -25,29 +29,29 @@ export class Recorder {
 		this.#writes = writes;
 	}
 
-	/** As the function `pathOf`. */
+	/** Returns the path relative to the root, or null if it is unknown. */
 	pathOf(where: Where): Buffer | null {
 		return pathOf(this.#inodes, where);
 	}
 
-	/** Counts a successful write. The writes through a handle become one record when it is closed, or after a while. */
+	/** Counts a successful write. The writes through one handle become a single record on close, or after 5 s. */
 	wrote(caller: Caller, nodeid: number, fh: number, bytes: number): void {
-		// Read the writer's name while it waits for the answer; later the process may have ended.
+		// Cache the process name while the writer waits for the reply. It may have exited by the time of the record.
 		this.#commandOf(caller.pid);
 		if (this.#writes.add(fh, bytes, caller)) this.closed(nodeid, fh);
 	}
 
-	/** Records the writes through a handle. To be called at each close(2). */
+	/** Records the pending writes of a handle. Call on each close(2). */
 	closed(nodeid: number, fh: number): void {
 		const writes = this.#writes.take(fh);
 		if (writes !== undefined) this.record(writes, 'write', 0, {path: this.pathOf({nodeid})}, writes);
 	}
 
 	/**
-	 * Records a finished request. One that the gate refused (EROFS) never reached the filesystem and is left out.
-	 * @param result ≥ 0 or a negative errno
-	 * @param paths must be looked up before a name is removed or moved, and after one is made
-	 * @param paths.before state of the file when its last name was removed
+	 * Records a completed request. Requests that the gate refused (EROFS) never reached the filesystem and are skipped.
+	 * @param result Non-negative on success, otherwise a negative errno.
+	 * @param paths Must be resolved before a name is removed or renamed, and after a name is created.
+	 * @param paths.before Attributes of the file when its last link was removed.
 	 */
 	record(
 		caller: Pick<Caller, 'uid' | 'pid'>,
@@ -79,8 +83,9 @@ export class Recorder {
 	}
 
 	/**
-	 * Waits until the records so far are on the servers, for a limited time. While a server is away, GlusterFS may restore a removed name,
-	 * and only the journal shows that it was removed. So the record must survive a power failure of this node. (docs/adr/0061)
+	 * Blocks until all records so far are on the servers, or until a timeout. While a server is down, GlusterFS may
+	 * resurrect a removed name, and only the journal proves the removal. The record must therefore survive a power
+	 * failure of this node (ADR-0061).
 	 */
 	bringToServers(): void {
 		this.#ring.untilWritten(WRITTEN_LIMIT_MS);

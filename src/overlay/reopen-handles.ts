@@ -1,4 +1,7 @@
-/** Binds open handles to a generation: a handle whose descriptor belongs to an older one is reopened on its next use. */
+/**
+ * Reopens handles after a generation switch. A handle with a descriptor from an older generation is reopened on its
+ * next use.
+ */
 import {ERRNO} from '../posix/errno.ts';
 import {close, flush, O} from '../posix/files.ts';
 import {type BrickConnections} from './locks/brick-connections.ts';
@@ -13,7 +16,7 @@ import {isNothing, type Locked, moveLocks} from './locks/take-locks.ts';
 
 const {EBADF, EBADFD, ENFILE, ENOENT, ENOTCONN, ESTALE} = ERRNO;
 
-/** Errors after which a locked handle needs no more care: closed, lost and reported, no room for a descriptor, removed. */
+/** Errors after which a locked handle needs no retry: closed, lock lost and reported, table full, file removed. */
 export const SETTLED = new Set<number>([-EBADF, -EBADFD, -ENFILE, -ESTALE]);
 
 const SEARCHES = 3;
@@ -22,11 +25,12 @@ const SEARCHES = 3;
 const KEPT_FLAGS = O.ACCMODE | O.APPEND | O.SYNC | O.DSYNC;
 
 /**
- * GlusterFS itself answers EBADFD after it has reconnected to a brick, until it has reopened the file there. That is temporary, and does
- * not mean a lost lock.
+ * Maps EBADFD from GlusterFS to ENOTCONN. GlusterFS returns EBADFD between reconnecting to a brick and reopening the
+ * file there. That is temporary and must not be mistaken for a lost lock.
  */
 export const notReady = <T>(result: T): T | number => (result === -EBADFD ? -ENOTCONN : result);
 
+/** Dependencies of `HandleReopener`. */
 export interface BindingParts {
 	readonly handles: HandleTable;
 	readonly held: HeldLocks;
@@ -38,6 +42,9 @@ export interface BindingParts {
 	readonly onLoss?: (fh: number) => void;
 }
 
+/**
+ * Provides each handle with a descriptor in the requested generation, moves its locks along, and detects lost locks.
+ */
 export class Bindings {
 	readonly #handles: HandleTable;
 	readonly #held: HeldLocks;
@@ -46,7 +53,7 @@ export class Bindings {
 	readonly #connections: BrickConnections;
 	readonly #newLocks: NewLocks;
 	readonly #onLoss: (fh: number) => void;
-	/** By handle: how often its file was looked for in vain in that generation. */
+	/** For each handle: the number of failed searches for its file in this generation. */
 	#gone = {generation: 0, searches: new Map<number, number>()};
 
 	constructor(parts: BindingParts) {
@@ -60,9 +67,11 @@ export class Bindings {
 	}
 
 	/**
-	 * Flags for opening the backing's file. Drops O_NONBLOCK, and the client's O_DIRECT, since our buffers are not aligned. Appends bypass the
-	 * page cache of a FUSE mount: it would split a write at page borders, and a writer on another node could get in between. The mount must
-	 * accept unaligned buffers for that; a private mount does (filter-O_DIRECT).
+	 * Translates a client's open(2) flags for the backing. Drops O_NONBLOCK, and O_DIRECT because the overlay's buffers
+	 * are not aligned.
+	 * Appends to a FUSE backing use O_DIRECT, because the page cache would split a write at page boundaries and a writer
+	 * on another node could interleave. This requires a mount that accepts unaligned buffers, as the private mount does
+	 * (filter-O_DIRECT).
 	 */
 	backingFlags(flags: number): number {
 		const direct = (flags & O.APPEND) !== 0 && this.#root.isFuse ? O.DIRECT : 0;
@@ -70,19 +79,24 @@ export class Bindings {
 	}
 
 	/**
-	 * Runs `use` with the handle, bound to that generation. The descriptor stays open while `use` runs, whatever else happens to the handle.
-	 * @returns its result; -ESTALE when the new mount lacks the inode; -EBADFD when the handle has lost a lock, on which its user may rely
+	 * Runs `use` with the handle, reopened in the given generation if necessary. The descriptor stays open until `use`
+	 * returns.
+	 * @returns The result of `use`; -EBADF if the handle is closed; -ESTALE if the new mount lacks the inode; -EBADFD if
+	 *   the handle has lost a lock.
 	 */
 	withHandle<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
 		return this.withAny(fh, generation, handle => {
 			const checked = this.#check(handle, generation);
 			const result = checked < 0 ? checked : notReady(use(handle));
-			// A server that has come back lacks the open file. (ADR-0076)
+			// A server that has just returned may lack the open file (ADR-0076).
 			return result === -ENOENT && handle.kind === 'file' && this.#nodes.mayDeny ? -ENOTCONN : result;
 		});
 	}
 
-	/** Checks that no other client can have the handle's locks. @returns 0, -EBADFD (lost), or the errno for which that is not known now */
+	/**
+	 * Checks that the handle's locks are still exclusive. Returns 0, -EBADFD if they are lost, or the error that
+	 * prevented the check.
+	 */
 	#check(handle: Handle, generation: number): number {
 		const since = this.#held.sinceOf(handle.fh);
 		if (since === 0) return 0;
@@ -101,7 +115,7 @@ export class Bindings {
 		return -EBADFD;
 	}
 
-	/** As `withHandle`, but also for a handle that has lost a lock. */
+	/** Like `withHandle`, but does not check for lost locks. */
 	withAny<T>(fh: number, generation: number, use: (handle: Handle) => T): T | number {
 		const handle = this.#handles.pin(fh);
 		if (handle === undefined) return -EBADF;
@@ -115,9 +129,9 @@ export class Bindings {
 	}
 
 	/**
-	 * Binds the handles and their locks to that generation.
-	 * @param check whether to look for lost locks, too
-	 * @returns false when the mount has not answered for one of them: try again
+	 * Moves the handles and their locks to the given generation.
+	 * @param options.check Also check for lost locks.
+	 * @returns False if the mount failed for some handle and the call must be retried.
 	 */
 	bindAll(handles: readonly number[], generation: number, {check}: {readonly check: boolean}): boolean {
 		const results = handles.map(fh =>
@@ -126,7 +140,10 @@ export class Bindings {
 		return results.every(result => result === 0 || SETTLED.has(result));
 	}
 
-	/** Does what close(2) does for the filesystem below, but keeps the handle open. @returns 0 or a negative errno */
+	/**
+	 * Flushes the backing file as close(2) would, but keeps the handle open.
+	 * @returns 0 or a negative errno.
+	 */
 	flush(fh: number, generation: number): number {
 		return this.withHandle(fh, generation, ({fd}) => flush(fd));
 	}
@@ -149,13 +166,16 @@ export class Bindings {
 		if (handle.kind === 'directory') return this.#openIn(handle, generation, () => 0);
 		const moved = handle.kind === 'file' ? this.#moveOwnedLocks(handle, generation) : 0;
 		if (moved < 0) return moved;
-		// No other thread may lock the old descriptor while its locks are taken over.
+		// No other thread may lock the old descriptor while its locks are being moved.
 		return this.#held.exclusively(handle.fh, () =>
 			this.#openIn(handle, generation, fd => this.#moveLocks(handle, fd, generation)),
 		);
 	}
 
-	/** Moves the POSIX locks that came through the file handle. Before it is known whether they were lost, the handle must not be used. */
+	/**
+	 * Moves the POSIX locks that were acquired through a file handle. The handle must not be used until it is known
+	 * whether they were lost.
+	 */
 	#moveOwnedLocks({fh, nodeid}: Handle, generation: number): number {
 		if (!this.#held.watched) return 0;
 		const results = this.#handles
@@ -170,8 +190,8 @@ export class Bindings {
 	}
 
 	/**
-	 * A file that has left its name is searched for at most SEARCHES times, since a long search is cut short. Without that limit, each check
-	 * of a lock on a removed file would search again.
+	 * Searches for a renamed file up to MAX_SEARCHES times, since a single search may time out. Without the limit, every
+	 * lock check on a removed file would search again.
 	 */
 	#openFile({fh, nodeid}: Handle, generation: number, flags: number): number {
 		if (this.#gone.generation !== generation) this.#gone = {generation, searches: new Map()};
@@ -182,7 +202,10 @@ export class Bindings {
 		return fd;
 	}
 
-	/** Gives the handle a descriptor in that generation. @param prepare gets that descriptor first, and may refuse it with a negative errno */
+	/**
+	 * Gives the handle a descriptor in the given generation.
+	 * @param prepare Runs on the new descriptor first, and can reject it with a negative errno.
+	 */
 	#openIn(handle: Handle, generation: number, prepare: (fd: number) => number): number {
 		const quicker = this.boundIn(handle.fh, generation);
 		if (quicker !== undefined) return quicker;
@@ -196,7 +219,9 @@ export class Bindings {
 		return this.boundIn(handle.fh, generation) ?? -ENFILE;
 	}
 
-	/** @returns the handle's descriptor; undefined if that belongs to another generation; -EBADF if the handle is closed */
+	/**
+	 * Returns the handle's descriptor, undefined if it belongs to another generation, or -EBADF if the handle is closed.
+	 */
 	boundIn(fh: number, generation: number): number | undefined {
 		const now = this.#handles.pin(fh);
 		if (now === undefined) return -EBADF;
@@ -204,7 +229,10 @@ export class Bindings {
 		return now.generation === generation ? now.fd : undefined;
 	}
 
-	/** Takes the handle's locks on its new descriptor, or marks them as lost: an error is better than two holders. (P1) */
+	/**
+	 * Acquires the handle's locks on its new descriptor, or marks them as lost: an error is better than two holders
+	 * (P1).
+	 */
 	#moveLocks(handle: Handle, fd: number, generation: number): number {
 		const {fh} = handle;
 		const locked = this.lockedThrough(handle);
@@ -220,24 +248,26 @@ export class Bindings {
 		return 0;
 	}
 
-	/** The locks that are held through the handle now. */
+	/** Returns the locks currently held through the handle. */
 	lockedThrough({fh, kind}: Handle): Locked {
 		const ranges = kind === 'lock' ? decodeLocks(this.#handles.bytesOf(fh)).ranges : [];
 		return {flock: this.#held.flockOf(fh), ranges};
 	}
 
-	/** Notes that all bricks know the handle's locks. @param epoch of BrickConnections in which they learnt them */
+	/** Records that all bricks have held the handle's locks since the given connection epoch. */
 	known(handle: Handle, epoch: number): void {
 		for (const fh of this.usedWith(handle))
 			if (fh === handle.fh || this.#held.flockOf(fh) === 0) this.#held.known(fh, epoch);
 	}
 
-	/** Notes that another client may have had the handle's locks: calls that rely on them fail from now on. */
+	/** Records that another client may have held the handle's locks. Calls that rely on them fail from now on. */
 	lose(handle: Handle): void {
 		for (const fh of this.usedWith(handle)) this.#held.lose(fh);
 	}
 
-	/** The handle itself and, if it holds an owner's POSIX locks, the file handle through which the last one came. */
+	/**
+	 * Returns the handle itself and, for a POSIX lock handle, the file handle through which the last lock was acquired.
+	 */
 	usedWith({fh, kind}: Handle): readonly number[] {
 		return kind === 'lock' ? [fh, decodeLocks(this.#handles.bytesOf(fh)).via] : [fh];
 	}

@@ -1,4 +1,4 @@
-/** The module of each FUSE worker thread: builds the operations and serves requests until the session ends. */
+/** Entry point of each FUSE worker thread: builds the operations and serves requests until the session ends. */
 import {parentPort, workerData} from 'node:worker_threads';
 import {Control} from '../fuse/control.ts';
 import {serve, type WorkerContext} from '../fuse/serve.ts';
@@ -12,7 +12,7 @@ import {Freshness} from './caches/freshness.ts';
 import {openTables} from './shared-state.ts';
 import {type OverlayWorkerData, type WorkerMessage} from './worker-protocol.ts';
 
-/** A request that waits for another mount tries again and again. */
+/** Rate limit for disconnect messages, since a request that waits for a new mount retries repeatedly. */
 const TELL_AGAIN_MS = 200;
 
 const {user, fuse} = workerData as {readonly user: OverlayWorkerData; readonly fuse: WorkerContext};
@@ -49,7 +49,7 @@ serve(
 			const nowMs = performance.now();
 			if (nowMs - cutOffToldMs < TELL_AGAIN_MS) return;
 			cutOffToldMs = nowMs;
-			tell({kind: 'cut off'});
+			tell({kind: 'disconnected'});
 		},
 	}),
 );

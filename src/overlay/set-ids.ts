@@ -9,15 +9,15 @@ const S_ISUID = 0o4000;
 const S_ISGID = 0o2000;
 const S_IXGRP = 0o010;
 
-/** STATX_MODE, STATX_GID of linux/stat.h: a network filesystem answers these from its cache, even after a write. */
+/** STATX_MODE | STATX_GID (linux/stat.h). A network filesystem serves these from its cache even after a write. */
 const MASK = 0x2 | 0x10;
 
 const scratch = Buffer.alloc(STATX_SIZE);
 
 /**
- * The mode after a user without CAP_FSETID has changed the content, as in the kernel's setattr_should_drop_suidgid(). Only the caller's
- * first group is known. A member by another group clears a set-group-ID bit that has no effect anyway, since the group may not execute the
- * file.
+ * Computes the mode after a write without CAP_FSETID, like the kernel's setattr_should_drop_suidgid(). Only the
+ * caller's primary group is known. A member through a supplementary group therefore also clears set-group-ID, but only
+ * where the bit has no effect because the file is not group-executable.
  */
 const modeAfterChange = (mode: number, inGroup: boolean): number => {
 	const drop = (mode & S_IXGRP) !== 0 || !inGroup ? S_ISUID | S_ISGID : S_ISUID;
@@ -25,9 +25,9 @@ const modeAfterChange = (mode: number, inGroup: boolean): number => {
 };
 
 /**
- * Drops the set-id bits that a write by this caller clears. The kernel leaves this to the filesystem (FUSE_HANDLE_KILLPRIV_V2), and hekafsd
- * writes as root, whose writes keep the bits.
- * @returns 0 or a negative errno
+ * Clears the set-ID bits that a write by this caller must clear. The kernel delegates this to the filesystem
+ * (FUSE_HANDLE_KILLPRIV_V2), and hekafsd writes as root, which preserves them.
+ * @returns 0 or a negative errno.
  */
 export const dropSetIds = (fd: number, caller: Caller): number => {
 	const result = statx(fd, EMPTY_PATH, AT.EMPTY_PATH, scratch, MASK);

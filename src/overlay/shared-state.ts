@@ -1,4 +1,4 @@
-/** The memory that all threads of an overlay share, and the tables in it. */
+/** Allocates the memory that all overlay threads share, and opens the tables in it. */
 import {GateReader} from '../membership/gate.ts';
 import {ChangedRing, createChangedRing} from '../mirror/dirty-queue.ts';
 import {Board, createBoardBuffer} from './tables/status-buffer.ts';
@@ -25,15 +25,15 @@ import {createLeftCells, RenamedAway} from './tables/recent-renames.ts';
 import {createToldCells, CachedAttributes} from './caches/memory-opens.ts';
 import {createWriteCounts, WriteCounts} from './tables/write-counts.ts';
 
-/** Inodes that the kernel may reference at a time; more give ENFILE. Untouched memory costs nothing. */
+/** Maximum number of inodes that the kernel may reference; more yield ENFILE. Untouched memory costs nothing. */
 const NODES_MAX = 1 << 20;
 const NAMES_MAX_BYTES = 128 << 20;
-/** Content of the virtual files that are open. */
+/** Space for the content of open virtual files. */
 const TEXTS_MAX_BYTES = 16 << 20;
-/** Records that wait for the journal: some 40,000. */
+/** Space for about 40,000 pending journal records. */
 const RING_BYTES = 4 << 20;
 
-/** Plain buffers, for the workerData of threads. */
+/** The raw shared buffers, passed to threads in `workerData`. Crash recovery stores some of the keys on disk. */
 export interface SharedState {
 	readonly gate: SharedArrayBuffer;
 	readonly nodes: SharedArrayBuffer;
@@ -45,7 +45,7 @@ export interface SharedState {
 	readonly board: SharedArrayBuffer;
 	readonly ring: SharedArrayBuffer;
 	readonly writes: SharedArrayBuffer;
-	/** Changes by this node's users, for the copy's follower. */
+	/** Local changes that the mirror has yet to apply. */
 	readonly changed: SharedArrayBuffer;
 	readonly freshness: SharedArrayBuffer;
 	readonly listings: SharedArrayBuffer;
@@ -53,16 +53,19 @@ export interface SharedState {
 	readonly left: SharedArrayBuffer;
 	readonly absent: SharedArrayBuffer;
 	readonly asked: SharedArrayBuffer;
-	/** Path patterns of validators, and content that waits for them. */
+	/** Path patterns of the validators, and the content that awaits validation. */
 	readonly rules: SharedArrayBuffer;
 	readonly staging: SharedArrayBuffer;
 	/** For `BrickConnections`. */
 	readonly connections: SharedArrayBuffer;
-	/** For `withEcho`. */
+	/** For `withReplay`. */
 	readonly echo: SharedArrayBuffer;
 }
 
-/** @param handlesMax most open handles; the process needs a descriptor for each */
+/**
+ * Allocates all shared buffers except the gate's.
+ * @param handlesMax Capacity of the handle table. The process needs one descriptor per handle.
+ */
 export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): SharedState => ({
 	gate,
 	nodes: createInodeCells(NODES_MAX),
@@ -87,6 +90,7 @@ export const createSharedState = (gate: SharedArrayBuffer, handlesMax: number): 
 	echo: createEchoCells(),
 });
 
+/** One thread's views of the shared buffers. */
 export interface Tables {
 	readonly gate: GateReader;
 	readonly inodes: InodeTable;
@@ -114,7 +118,7 @@ export interface Tables {
 	readonly staging: StagingTable;
 }
 
-/** The calling thread's view of the shared memory. */
+/** Creates the calling thread's views of the shared memory. */
 export const openTables = (state: SharedState): Tables => {
 	const inodes = new InodeTable(state);
 	const inoOf = inodeNumbers(state.nodes);

@@ -3,19 +3,19 @@ import {type CacheTimes} from './context.ts';
 import {type ControlWord} from './virtual/sentinels.ts';
 import {type SharedState} from './shared-state.ts';
 
-/** Each worker thread gets this from overlay.ts. */
+/** The `workerData` that overlay.ts passes to each worker thread. */
 export interface OverlayWorkerData {
 	readonly state: SharedState;
 	readonly times: CacheTimes;
 	readonly writeWaitMs: number;
 	readonly copyDirectory: string | undefined;
-	/** Whether the main thread has validators to ask. */
+	/** Whether the main thread runs validators. */
 	readonly validation: boolean;
 }
 
-/** From a worker to the main thread. */
+/** A message from a worker to the main thread. */
 export type WorkerMessage =
-	/** Root has written a word to `.hekafs/control`. */
+	/** Root has written a command to `.hekafs/control`. */
 	| {readonly kind: 'control'; readonly word: ControlWord}
-	/** A request has found the mount without a server, or dead. */
-	| {readonly kind: 'cut off'};
+	/** A request found that the mount has lost a server or has died. */
+	| {readonly kind: 'disconnected'};

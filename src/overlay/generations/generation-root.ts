@@ -1,4 +1,7 @@
-/** The main thread's side of root-thread.ts. Each generation has a thread that opens its root, watches it, and closes its descriptors. */
+/**
+ * Controls the root threads (root-thread.ts) from the main thread. Each generation has one, which opens and monitors
+ * its root and closes its descriptors.
+ */
 import {extname} from 'node:path';
 import {Worker} from 'node:worker_threads';
 import {HekafsError} from '../../errors.ts';
@@ -17,16 +20,16 @@ import {
 } from './root-protocol.ts';
 import {type SharedState} from '../shared-state.ts';
 
-/** This file's own extension: `.js` when built. */
+/** Uses this file's own extension, which is `.js` after the build. */
 const MODULE = new URL(`root-thread${extname(import.meta.url)}`, import.meta.url);
 
 type Opened = Extract<RootMessage, {readonly kind: 'opened'}>;
 
-/** A root thread that has no generation yet. */
+/** A root thread that has been started but not yet assigned a generation. */
 export class RootThread {
 	readonly worker: Worker;
 	readonly stop = new SharedArrayBuffer(STOP_CELLS * Int32Array.BYTES_PER_ELEMENT);
-	/** Resolves when the thread has loaded its modules and waits for its task, or has failed. */
+	/** Resolves when the thread has loaded its modules or has failed. */
 	readonly waits: Promise<void>;
 	#failed = false;
 
@@ -38,38 +41,41 @@ export class RootThread {
 		});
 	}
 
-	/** Whether the thread failed before it got a task. */
+	/** Whether the thread failed before it received a task. */
 	get failed(): boolean {
 		return this.#failed;
 	}
 
+	/** Assigns the thread its generation. */
 	begin(task: RootTask): void {
 		this.worker.postMessage(task);
 	}
 
 	/**
-	 * Lets a thread that is not needed end by itself. The process waits for it: terminating it while it loads its native module could crash
-	 * the process (src/fuse/pool.ts).
+	 * Asks an unused thread to exit. Terminating it while it loads its native module could crash the process (see
+	 * src/fuse/pool.ts).
 	 */
 	end(): void {
 		this.begin(null);
 	}
 }
 
+/** Options of `GenerationRoot.open`. */
 export interface GenerationRootOptions {
 	readonly thread: RootThread;
 	readonly generation: number;
 	readonly mounted: MountedRoot;
 	/** As in `Overlay.switchTo`. */
 	readonly heldFrom: number;
-	/** How long the directory may take to open. */
+	/** Timeout for opening the root directory. */
 	readonly timeoutMs: number;
 	readonly onProblem: (problem: string) => void;
 }
 
+/** The open root of one generation and the thread that owns it. */
 export class GenerationRoot {
 	readonly generation: number;
-	/** The root's attributes and kind at open. */
+	/** The root's attributes and filesystem type at the time it was opened. */
 	readonly #opened: Opened;
 	readonly #worker: Worker;
 	readonly #stop: Int32Array;
@@ -94,19 +100,22 @@ export class GenerationRoot {
 		worker.on('message', (message: RootMessage) => {
 			if (message.kind === 'lock lost')
 				options.onProblem(
-					`a lock of ${message.path} is lost: its holder's next call on that file fails (EBADFD)`,
+					`lost a lock on ${message.path}: the holder's next call on the file fails with EBADFD`,
 				);
 		});
 	}
 
-	/** @throws HekafsError HEKAFS_MOUNT_LOST (the directory can't be opened), HEKAFS_TIMEOUT */
+	/**
+	 * Has the thread open the generation's root directory.
+	 * @throws HekafsError HEKAFS_MOUNT_LOST if the directory cannot be opened; HEKAFS_TIMEOUT if that takes too long.
+	 */
 	static async open(options: GenerationRootOptions, root: CurrentRoot): Promise<GenerationRoot> {
 		const {thread, generation, mounted, timeoutMs} = options;
 		const {worker, stop} = thread;
 		const answer = firstMessage(worker, mounted.path, timeoutMs);
 		thread.begin({generation, mounted});
 		const message = await answer.catch((error: unknown) => {
-			// If open(2) returns after all, the thread closes the root again.
+			// If open(2) returns after the timeout, this makes the thread close the root again.
 			Atomics.store(new Int32Array(stop), 0, ENDED);
 			throw error;
 		});
@@ -116,10 +125,10 @@ export class GenerationRoot {
 			return new GenerationRoot(options, worker, new Int32Array(stop), message, root);
 		}
 		const why = message.kind === 'failed' ? errnoName(message.errno) : message.kind;
-		throw new HekafsError('HEKAFS_MOUNT_LOST', `can't open ${mounted.path}: ${why}`);
+		throw new HekafsError('HEKAFS_MOUNT_LOST', `cannot open ${mounted.path}: ${why}`);
 	}
 
-	/** Makes the generation current. Resolves when it has taken over the locks, after `timeoutMs` at the latest. */
+	/** Makes the generation current. Resolves when the locks have moved to it, or after `timeoutMs`. */
 	async becomeCurrent(timeoutMs: number): Promise<void> {
 		const moved = this.#answer('locks moved', timeoutMs);
 		const {attributes, isFuse} = this.#opened;
@@ -128,7 +137,7 @@ export class GenerationRoot {
 		await moved;
 	}
 
-	/** As `Overlay.haveLocks`; false after `timeoutMs`. */
+	/** Implements `Overlay.ensureLocks`. Resolves to false after `timeoutMs`. */
 	async haveLocks(are: LocksAre, timeoutMs: number): Promise<boolean> {
 		const answer = this.#answer(`locks ${are}`, timeoutMs);
 		Atomics.add(this.#stop, ASKED[are], 1);
@@ -136,7 +145,7 @@ export class GenerationRoot {
 		return (await answer)?.all ?? false;
 	}
 
-	/** The next message of that kind; undefined after `timeoutMs`. */
+	/** Waits for the next message of the given kind. Resolves to undefined after `timeoutMs`. */
 	async #answer<K extends RootMessage['kind']>(
 		kind: K,
 		timeoutMs: number,
@@ -155,12 +164,12 @@ export class GenerationRoot {
 		});
 	}
 
-	/** Another generation is current: the thread closes the descriptors of this one as they fall out of use, then ends. */
+	/** Marks the generation as replaced. The thread closes its descriptors as they fall out of use, then exits. */
 	supersede(): void {
 		this.#tell(SUPERSEDED);
 	}
 
-	/** The overlay is gone: the thread closes everything and ends. Resolves after `timeoutMs` at the latest. */
+	/** Call after unmounting. The thread closes all descriptors and exits. Resolves after `timeoutMs` at the latest. */
 	async end(timeoutMs: number): Promise<void> {
 		const ended = new Promise<void>(resolve => this.#worker.once('exit', () => resolve()));
 		if (this.#worker.threadId === -1) return;
@@ -180,13 +189,13 @@ const firstMessage = async (worker: Worker, path: string, timeoutMs: number): Pr
 	try {
 		return await new Promise<RootMessage>((resolve, reject) => {
 			worker.on('message', (message: RootMessage) => {
-				if (message.kind !== 'waits') resolve(message);
+				if (message.kind !== 'ready') resolve(message);
 			});
 			worker.once('error', reject);
 			timer = setTimeout(() => {
-				// The thread can't be ended while it hangs in open(2).
+				// A thread that hangs in open(2) cannot be terminated.
 				worker.unref();
-				reject(new HekafsError('HEKAFS_TIMEOUT', `opening ${path} takes longer than ${timeoutMs} ms`));
+				reject(new HekafsError('HEKAFS_TIMEOUT', `opening ${path} timed out after ${timeoutMs} ms`));
 			}, timeoutMs);
 		});
 	} finally {
@@ -194,11 +203,10 @@ const firstMessage = async (worker: Worker, path: string, timeoutMs: number): Pr
 	}
 };
 
-// Starts the thread for the next generation's root ahead of time: starting it takes longer than mounting a filesystem.
-
-/** Longer than a change takes on busy machines from `makeReady` on all nodes to its new mount. */
+/** Exceeds the time from `prestart` on all nodes to the new mount, even on busy machines. */
 const KEPT_FOR_MS = 10_000;
 
+/** Starts the next generation's root thread in advance, because starting a thread takes longer than mounting. */
 export class NextRoot {
 	readonly #state: SharedState;
 	readonly #keptForMs: number;
@@ -211,27 +219,32 @@ export class NextRoot {
 		this.#keptForMs = keptForMs;
 	}
 
-	/** @param isExpected whether writers wait for a generation. If not, the thread ends unless a generation comes soon */
+	/**
+	 * Keeps a thread ready while a switch is expected.
+	 * @param isExpected Whether writers are waiting for a new generation. If false, an unused thread exits after the
+	 *   idle timeout.
+	 */
 	expect(isExpected: boolean): void {
 		this.#isExpected = isExpected;
 		if (isExpected) this.#start();
 		this.#endSoon();
 	}
 
-	/** Resolves when the thread is ready for its generation. */
+	/** Starts the spare thread if necessary. Resolves when it is ready. */
 	async makeReady(): Promise<void> {
 		const thread = this.#start();
 		this.#endSoon();
 		await thread.waits;
 	}
 
-	/** The thread for a generation that has come. */
+	/** Hands over the spare thread, starting one if necessary. */
 	take(): RootThread {
 		const thread = this.#start();
 		this.#thread = undefined;
 		return thread.failed ? new RootThread(this.#state) : thread;
 	}
 
+	/** Stops the spare thread, if any. */
 	drop(): void {
 		clearTimeout(this.#end);
 		this.#thread?.end();

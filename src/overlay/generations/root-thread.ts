@@ -1,6 +1,6 @@
 /**
- * The thread of one generation: opens its root, refreshes the root's attributes, looks after locks, and at the end closes the generation's
- * descriptors. Each of these may block on a dying mount, so no other thread does them.
+ * The root thread of one generation. It opens the root, refreshes the root's attributes, reclaims locks and finally
+ * closes the generation's descriptors. Each of these can block on a dying mount, so no other thread does them.
  */
 import {once} from 'node:events';
 import {parentPort, workerData} from 'node:worker_threads';
@@ -30,13 +30,16 @@ import {
 import {openTables} from '../shared-state.ts';
 
 /**
- * How long a retired descriptor stays open for a thread that has just read its number. Deadlines are shorter, so that thread has long made
- * its call.
+ * How long a retired descriptor stays open for threads that have just read its number. This exceeds the request
+ * deadlines.
  */
 const RETIRED_GRACE_MS = 15_000;
 const SWEEP_EVERY_MS = 1000;
 const SOON_MS = 50;
-/** How often locks are checked. Clients take up to 3 s to reconnect to a restarted brick; no two bricks come back within this interval. */
+/**
+ * Interval of lock checks. Clients take up to 3 s to reconnect to a restarted brick, and no two bricks return within
+ * one interval.
+ */
 const LOCKS_EVERY_MS = 250;
 
 const {state, stop: stopBuffer} = workerData as RootThreadData;
@@ -45,7 +48,7 @@ const {root, directories, handles, held, inodes, lateOpens} = openTables(state);
 const attributes = Buffer.alloc(STATX_SIZE);
 const filesystem = Buffer.alloc(STATFS_SIZE);
 
-/** This thread only reopens files that were open before, so cached names will do. */
+/** This thread only reopens files that were already open, so cached dentries are sufficient. */
 const NO_DOUBTS = {
 	isShared: false,
 	mustRevalidateAttributes: false,
@@ -61,8 +64,8 @@ const bindings = new Bindings({handles, held, nodes, root, connections, newLocks
 
 const tell = (message: RootMessage): void => parentPort?.postMessage(message);
 
-/** The main thread starts this thread ahead; here it waits for its generation. */
-tell({kind: 'waits'});
+/** The thread is started in advance and waits here for its generation. */
+tell({kind: 'ready'});
 const [task] = (await once(parentPort!, 'message')) as [RootTask];
 const generation = task?.generation ?? 0;
 
@@ -71,12 +74,13 @@ const keeper = new LockKeeper({
 	held,
 	bindings,
 	connections,
-	onLost: nodeid => tell({kind: 'lock lost', path: pathOf(inodes, {nodeid})?.toString() ?? 'a removed file'}),
+	onLost: nodeid => tell({kind: 'lock lost', path: pathOf(inodes, {nodeid})?.toString() ?? 'a deleted file'}),
 });
 
 /**
- * Takes over all locks at once. If a lock waited for its holder's next call, another node could get it meanwhile.
- * @returns false when the mount gave no answer for one of them: try again
+ * Moves all locks to this generation immediately. If a lock waited for its holder's next call, another node could
+ * acquire it first.
+ * @returns False if the mount failed for some lock and the call must be retried.
  */
 const moveLocks = (): boolean => {
 	if (!bindings.bindAll(held.holders(), generation, {check: false})) return false;
@@ -86,7 +90,7 @@ const moveLocks = (): boolean => {
 
 let areLocksKnown = true;
 const answered = {checked: 0, known: 0};
-/** @returns whether that was asked for since the last call */
+/** Returns whether the condition has been requested since the last call. */
 const takeQuestion = (are: LocksAre): boolean => {
 	const before = answered[are];
 	answered[are] = Atomics.load(stop, ASKED[are]);
@@ -97,7 +101,7 @@ const keepLocks = (): void => {
 	const isToCheck = takeQuestion('checked');
 	const isToTake = takeQuestion('known');
 	if (!isToCheck && !isToTake && !held.watched) return;
-	// Look before the connections are counted, which then shows a reconnection in between.
+	// Query the bricks before counting connections, so that the count reveals a reconnect in between.
 	const isUp = isToCheck && connections.standing(generation, 0) !== undefined;
 	const areChecked = keeper.check() && isUp;
 	if (isToCheck) tell({kind: 'locks checked', all: areChecked});
@@ -105,7 +109,10 @@ const keepLocks = (): void => {
 	if (isToTake) tell({kind: 'locks known', all: areLocksKnown});
 };
 
-/** Opens the backing's file for handles that were opened from memory and are still open: another node may remove the file. */
+/**
+ * Opens the backing file for handles that were opened from cache and are still open, before another node can remove
+ * the file.
+ */
 const openLate = (): void => {
 	for (const fh of lateOpens.due())
 		if (bindings.withHandle(fh, generation, () => 0) === -ERRNO.ESTALE) lateOpens.gone(fh);

@@ -1,4 +1,4 @@
-/** An overlay whose process was killed: its tables are read from the memory that an anchor has kept. (ADR-0081) */
+/** Recovers the overlay's tables after a crash, from the memory that the state holder has preserved (ADR-0081). */
 import {readLocked, readTable, sessionOfKilled, type SessionPlaces} from '../../fuse/recovered-session.ts';
 import {GateReader} from '../../membership/gate.ts';
 import {type MemoryPlace, placeOf, type Remains} from '../../posix/state-holder.ts';
@@ -29,18 +29,20 @@ const TABLES = [
 ] as const satisfies ReadonlyArray<keyof SharedState>;
 type TablePlaces = Readonly<Record<(typeof TABLES)[number], MemoryPlace>>;
 
+/** Addresses of the shared memory that a new hekafsd must read after a crash. */
 export interface OverlayPlaces {
 	readonly session: SessionPlaces;
 	readonly tables: TablePlaces;
 }
 
+/** Returns the address and size of each table that crash recovery needs. */
 export const placesOfTables = (state: SharedState): TablePlaces =>
 	Object.fromEntries(TABLES.map(name => [name, placeOf(state[name])])) as TablePlaces;
 
-/** Holds the words that say how much of a table is in use. */
+/** Large enough for the header fields that record how much of a table is in use. */
 const HEAD_BYTES = 128;
 
-/** Reads no more of a large table than was ever used: the rest would take memory that nobody needs. */
+/** Reads only the part of a large table that has ever been used, to avoid allocating the rest. */
 const readUsed = (
 	remains: Remains,
 	place: MemoryPlace,
@@ -50,22 +52,24 @@ const readUsed = (
 	return readTable(remains, place, Math.max(HEAD_BYTES, usedBytes(head)));
 };
 
+/** The overlay state of a crashed hekafsd. */
 export interface KilledOverlay {
 	readonly overlay: LeftOverlay;
-	/** Of the private mount in use; 0: there was none. */
+	/** Generation of the private mount that was in use, or 0. */
 	readonly generation: number;
-	/** How long ago the process was certainly alive. */
+	/** Time since the process was last known to be alive. */
 	readonly aliveMsAgo: number;
-	/** Of its validators. */
+	/** Path patterns of its validators. */
 	readonly patterns: readonly string[];
 }
 
-/** A name that the process was just writing when it was killed may be anything. */
+/** A name that was being written during the crash may be garbage. */
 const isName = (name: string): boolean => /^[^/\0]+$/.test(name);
 
 /**
- * Takes over what the killed process had open.
- * @returns why that is not possible, in words
+ * Reads the tables of a crashed hekafsd and duplicates its descriptors into this process.
+ * @returns The recovered state, or a message that explains why recovery is impossible.
+ * @throws Error if the descriptor of staged content cannot be duplicated.
  */
 export const overlayOfKilled = (
 	remains: Remains,
@@ -78,7 +82,7 @@ export const overlayOfKilled = (
 	renumber(handleBuffers, fd => remains.descriptor(fd));
 	const handles = recordsOf(handleBuffers);
 	const device = sessionOfKilled(remains, session);
-	if (device === undefined) return 'there is no room for its descriptors';
+	if (device === undefined) return 'not enough free file descriptors';
 	const isStaging = new StagingTable(readTable(remains, tables.staging, HEAD_BYTES)).any;
 	const staged = isStaging ? stagedRecordsOf(readTable(remains, tables.staging), handles) : [];
 	const cells = readUsed(remains, tables.nodes, usedNodeBytes);

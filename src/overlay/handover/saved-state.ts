@@ -1,6 +1,6 @@
 /**
- * The overlay's state for the next hekafsd, which serves the same mount after execve(2): the session, and the tables that open files need.
- * All other tables are caches. (ADR-0080)
+ * Saves and restores the overlay state that the next hekafsd needs to serve the same mount after execve(2): the FUSE
+ * session and the tables behind open files. All other tables are caches (ADR-0080).
  */
 import {type LeftSession} from '../../fuse/recovered-session.ts';
 import {errnoName} from '../../posix/errno.ts';
@@ -54,29 +54,28 @@ import {
 } from '../tables/staging-table.ts';
 import {echoIn} from '../stages/inotify-replay.ts';
 
-// Open handles as one process leaves them to the next, which has the same descriptors.
-
+/** Serialized form of an open handle. */
 export interface HandleRecord extends Handle {
-	/** Decimal. */
+	/** Lock owner, in decimal. */
 	readonly owner: string;
-	/** As `HeldLocks.sinceOf` and `lockedBy`. */
+	/** See `HeldLocks.lockEpoch` and `lockedBy`. */
 	readonly since: number;
 	readonly lockedBy: number;
-	/** As `HeldLocks.setOpener` and `setLocker`. Absent in the state of version 0.2. */
+	/** See `HeldLocks.setOpener` and `setLocker`. Absent in state saved by version 0.2. */
 	readonly client?: readonly [opener: number, lockerPid: number, lockerUid: number];
-	/** Of a `lock`: the file handle through which it came, and its ranges with decimal ends. */
+	/** For a `lock` handle: the file handle that took the lock, and the ranges with decimal offsets. */
 	readonly locks: {
 		readonly via: number;
 		readonly ranges: ReadonlyArray<readonly [type: number, pid: number, start: string, end: string]>;
 	} | null;
-	/** Of a `text`, in base64. */
+	/** Content of a `text` handle, in base64. */
 	readonly text: string | null;
 }
 
 /**
- * Replaces the descriptors in the table of a killed process.
- * @param take gets one of them, and returns one of this process for the same file, or a negative errno: then the file is opened anew when the
- * handle is used
+ * Replaces the descriptors in the handle table of a crashed process with descriptors of this process.
+ * @param duplicate Maps a descriptor of the crashed process to a local one. If it returns a negative errno, the file
+ *   is reopened on the handle's next use.
  */
 export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): void => {
 	const cells = new Int32Array(buffers.handles);
@@ -90,7 +89,8 @@ export const renumber = (buffers: HandleBuffers, take: (fd: number) => number): 
 };
 
 /**
- * All open handles, without the names that directories have given: a listing goes on by its position. Nobody may use the table meanwhile.
+ * Serializes all open handles. The names already listed from a directory are omitted, so a listing resumes by offset.
+ * The table must not be in use.
  */
 export const recordsOf = (buffers: HandleBuffers): readonly HandleRecord[] => {
 	const cells = new Int32Array(buffers.handles);
@@ -130,7 +130,7 @@ const bytesFor = ({locks, text}: HandleRecord): Buffer | undefined => {
 	return encodeLocks({via: locks.via, ranges});
 };
 
-/** Takes the handles over. To be called first of all; the table must have room for their numbers. */
+/** Restores saved handles into an unused table, which must be large enough for their slots. */
 export const fillHandles = (buffers: HandleBuffers, records: readonly HandleRecord[]): void => {
 	const cells = new Int32Array(buffers.handles);
 	const texts = new Slab(buffers.texts);
@@ -160,11 +160,12 @@ export const fillHandles = (buffers: HandleBuffers, records: readonly HandleReco
 		cells[bucket] = slot;
 		cells[USED] = cells[USED]! + 1;
 	}
-	// Somebody is to look after locks, and after files that were opened from memory.
+	// Make the root thread check for locks and for handles that were opened from cache.
 	cells[WATCHED] = 1;
 	cells[LOCKED] = 1;
 };
 
+/** The overlay state that one hekafsd hands to the next. Serialized as JSON. */
 export interface LeftOverlay {
 	readonly session: LeftSession;
 	readonly nodes: readonly NodeRecord[];
@@ -173,28 +174,26 @@ export interface LeftOverlay {
 	readonly connections: ConnectionsRecord;
 	/** Attributes of the root, in base64. */
 	readonly root: string;
-	/** The process that repeats others' changes for watchers. It may outlive its hekafsd for a moment. */
+	/** PID of the inotify replay process, which may briefly outlive its hekafsd. */
 	readonly echo?: number | undefined;
-	/** Records for the journal that a killed process had not written, in base64. One that ends on purpose writes its own. */
+	/** Journal records that a crashed process had not written, in base64. A process that reloads writes its own. */
 	readonly unwritten?: readonly string[];
 }
 
-/**
- * The tables, while no request is served.
- */
+/** Serializes the tables. No request may be served meanwhile. */
 export const recordsOfTables = (
 	state: SharedState,
 	{inodes, ring, writes, root}: Tables,
 ): Omit<LeftOverlay, 'session'> => {
 	const handles = recordsOf(state);
-	// Their writes so far are recorded now: the next process counts anew.
+	// Journal the pending writes now, because the next process starts counting from zero.
 	const recorder = new Recorder(ring, inodes, writes);
 	for (const {fh, nodeid} of handles) recorder.closed(nodeid, fh);
 	const staged = stagedRecordsOf(state.staging, handles);
 	return {nodes: inodes.records(), handles, staged, ...otherRecords(state, root)};
 };
 
-/** The records that are neither of files nor of names. */
+/** Serializes the brick connections, the root's attributes and the PID of the replay process. */
 export const otherRecords = (
 	{connections, echo}: Pick<SharedState, 'connections' | 'echo'>,
 	root: CurrentRoot,
@@ -208,13 +207,13 @@ export const otherRecords = (
 	};
 };
 
-/** Takes the tables over, before the first request is served. */
+/** Restores the tables. Call before the first request is served. */
 export const fillTables = (
 	state: SharedState,
 	{inodes, ring, root}: Tables,
 	{nodes, handles, staged, connections, root: attributes, unwritten = []}: LeftOverlay,
 ): void => {
-	// No generation is current yet: whoever needs one waits.
+	// No generation is current yet, so requests that need one wait.
 	root.attach(0, Buffer.from(attributes, 'base64'), false);
 	inodes.fill(nodes);
 	fillHandles(state, handles);
@@ -223,17 +222,21 @@ export const fillTables = (
 	for (const record of unwritten) ring.push(Buffer.from(record, 'base64'));
 };
 
-/** The descriptors that the next process must have. */
+/** Lists the descriptors that the next process must inherit. */
 export const descriptorsOf = ({session, handles, staged}: LeftOverlay): readonly number[] => [
 	session.fd,
 	...staged.flatMap(descriptorsOfStaged),
 	...handles.flatMap(({fd}) => (fd < 0 ? [] : [fd])),
 ];
 
-/** The same for another process. @param take as in `renumber`; the device must be had */
+/**
+ * Translates the descriptors in another process's handover state into descriptors of this process.
+ * @param duplicate As in `remapHandleDescriptors`.
+ * @throws Error if /dev/fuse or staged content cannot be duplicated.
+ */
 export const withDescriptors = (left: LeftOverlay, take: (fd: number) => number): LeftOverlay => {
 	const fd = take(left.session.fd);
-	if (fd < 0) throw new Error(`the device can't be had: ${errnoName(fd)}`);
+	if (fd < 0) throw new Error(`cannot take over the /dev/fuse descriptor: ${errnoName(fd)}`);
 	const handles = left.handles.map(handle => {
 		const own = handle.fd < 0 ? handle.fd : take(handle.fd);
 		return handle.fd < 0 || own >= 0 ? {...handle, fd: own} : {...handle, fd: -1, generation: 0};

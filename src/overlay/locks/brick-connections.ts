@@ -1,6 +1,6 @@
 /**
- * The connections of a private mount to its bricks, and since when they exist. When a connection ends, the brick drops the client's locks,
- * and GlusterFS neither reports that nor takes them again. (ADR-0070)
+ * Tracks a private mount's connections to its bricks, and the age of each. When a connection ends, the brick drops the
+ * client's locks, and GlusterFS neither reports this nor reacquires them (ADR-0070).
  */
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, read} from '../../posix/files.ts';
@@ -14,10 +14,10 @@ import {msSince, steadyMs} from '../../util/steady-clock.ts';
 
 const LOCK = 0;
 const GENERATION = 1;
-/** Counts the changes of connections. */
+/** Incremented whenever a new connection appears. */
 const EPOCH = 2;
 const COUNT = 3;
-/** Time of the last look, by `steadyMs`. */
+/** Time of the last poll, from `steadyMs`. */
 const LOOKED_AT = 4;
 const HEADER = 5;
 /** Per connection: its socket, and the epoch in which it was first seen. */
@@ -26,20 +26,21 @@ const CONNECTIONS_MAX = 16;
 
 const STATE = cstring('.meta/graphs/active/afr/private');
 const TEXT_MAX_BYTES = 16_384;
-/** Restarting a brick and reconnecting to it takes longer. */
+/** Less than the time needed to restart a brick and reconnect. */
 const RECENT_MS = 10;
 
+/** Allocates the shared memory for `BrickConnections`. */
 export const createConnectionCells = (): SharedArrayBuffer =>
 	new SharedArrayBuffer((HEADER + CONNECTIONS_MAX * WORDS) * Int32Array.BYTES_PER_ELEMENT);
 
-/** The connections as one process leaves them to the next: their sockets, and since which epoch each exists. */
+/** Serialized form of the connections, for the next hekafsd: each socket and the epoch in which it first appeared. */
 export interface ConnectionsRecord {
 	readonly generation: number;
 	readonly epoch: number;
 	readonly sockets: ReadonlyArray<readonly [socket: number, seenIn: number]>;
 }
 
-/** @param buffer of `createConnectionCells` */
+/** Serializes a buffer from `createConnectionBuffer`. */
 export const recordOfConnections = (buffer: SharedArrayBuffer): ConnectionsRecord => {
 	const cells = new Int32Array(buffer);
 	const at = (i: number): number => HEADER + i * WORDS;
@@ -50,7 +51,7 @@ export const recordOfConnections = (buffer: SharedArrayBuffer): ConnectionsRecor
 	};
 };
 
-/** Takes the connections over. @param buffer of `createConnectionCells` */
+/** Restores saved connections into a buffer from `createConnectionBuffer`. */
 export const fillConnections = (
 	buffer: SharedArrayBuffer,
 	{generation, epoch, sockets}: ConnectionsRecord,
@@ -63,23 +64,27 @@ export const fillConnections = (
 };
 
 /**
- * Whether no other client can have had a lock that so many bricks know without a break. Of two servers one is enough, or no lock would
- * outlive a restart of the first: the other one refuses every client that reaches it.
+ * Decides whether enough bricks have held a lock continuously to exclude all other clients. One of two is enough,
+ * because that brick rejects every client that reaches it. Otherwise no lock would survive a restart of the first
+ * server.
+ * @param holding Number of bricks that have held the lock without interruption.
  */
 export const isKept = (known: number, bricks: number): boolean =>
 	known * 2 > bricks || (bricks === 2 && known === 1);
 
+/** The state of the bricks with respect to one lock. */
 export interface Standing {
 	/** No other client can have had the lock. */
 	readonly isKept: boolean;
-	/** More than half of the bricks know it. */
+	/** More than half of the bricks hold the lock. */
 	readonly isMajority: boolean;
-	/** All connected bricks are in use again, with their files open. */
+	/** All connected bricks are up and have reopened their files. */
 	readonly areBack: boolean;
-	/** No brick is away: all know the locks, once these are taken again. */
+	/** Every brick is up, so all will hold the locks once they are reacquired. */
 	readonly areAll: boolean;
 }
 
+/** Detects reconnects to bricks by watching the sockets of the GlusterFS client process. */
 export class BrickConnections {
 	readonly #cells: Int32Array;
 	readonly #lock: SharedLock;
@@ -88,7 +93,7 @@ export class BrickConnections {
 	readonly #sockets: Pick<ClientSockets, 'of'>;
 	readonly #text = Buffer.alloc(TEXT_MAX_BYTES);
 
-	/** @param buffer of `createConnectionCells` */
+	/** @param buffer From `createConnectionBuffer`. */
 	constructor(
 		buffer: SharedArrayBuffer,
 		root: Pick<CurrentRoot, 'clientOf'>,
@@ -103,7 +108,9 @@ export class BrickConnections {
 	}
 
 	/**
-	 * @returns the epoch, which grows when the client reconnects to a brick; a negative errno when the mount is out of use or its client dead
+	 * Reads the client's current sockets.
+	 * @returns The connection epoch, which increases on each reconnect; -ENOTCONN if the generation is not in use or its
+	 *   client is dead.
 	 */
 	look(generation: number): number {
 		const client = this.#root.clientOf(generation);
@@ -117,20 +124,23 @@ export class BrickConnections {
 		});
 	}
 
-	/** As `look`, but uses the result of a look less than RECENT_MS ago. */
+	/** Like `poll`, but reuses a result that is less than RECENT_MS old. */
 	lookedLately(generation: number): number {
 		const cells = this.#cells;
 		const isRecent = msSince(Atomics.load(cells, LOOKED_AT)) < RECENT_MS;
 		return isRecent && cells[GENERATION] === generation ? Atomics.load(cells, EPOCH) : this.look(generation);
 	}
 
-	/** How the bricks stand to a lock taken in that epoch. @returns undefined when that is not known now */
+	/**
+	 * Evaluates the quorum of a lock that was acquired in the given connection epoch.
+	 * @returns Undefined if the mount has no quorum or cannot be queried.
+	 */
 	standing(generation: number, epoch: number): Standing | undefined {
 		const client = this.#root.clientOf(generation);
 		if (client === undefined) return undefined;
 		if (client === 0) return {isKept: true, isMajority: true, areBack: true, areAll: true};
 		const state = this.#nodes.inDirectory(ROOT_NODE, generation, root => this.#read(root, STATE));
-		// Without a quorum nothing is read or written. Behind a fence the next generation finds out.
+		// Without quorum nothing is read or written. After a fence, the next generation does the check.
 		if (typeof state === 'number' || !state.includes('\nup = 1\n')) return undefined;
 		const bricks = state.match(/^child_up\[\d+\] = /gm)?.length ?? 0;
 		const up = state.match(/^child_up\[\d+\] = 1$/gm)?.length ?? 0;
@@ -159,7 +169,7 @@ export class BrickConnections {
 		if (generation < cells[GENERATION]!) return cells[EPOCH]!;
 		const isNew = generation > cells[GENERATION]!;
 		const before = new Map(isNew ? [] : this.#connections());
-		// Signed, as in the cells.
+		// Signed, to compare equal to the values in the Int32Array.
 		const now = sockets.slice(0, CONNECTIONS_MAX).map(socket => socket | 0);
 		if (isNew || now.some(socket => !before.has(socket))) cells[EPOCH] = cells[EPOCH]! + 1;
 		cells[GENERATION] = generation;

@@ -1,6 +1,7 @@
 /**
- * After a change of the server set the bricks know no locks. Until all nodes have taken theirs again, no node grants new ones. A file says
- * so, which the node that changes the set makes before the first node follows. (ADR-0070)
+ * The lock grace period after a change of the server set. The restarted bricks hold no locks, so no node grants new
+ * ones until all nodes have reclaimed theirs. The coordinator signals this with a file, which it creates before the
+ * first node switches (ADR-0070).
  */
 import {ERRNO} from '../../posix/errno.ts';
 import {cstring} from '../../posix/libc.ts';
@@ -10,14 +11,15 @@ import {ROOT_NODE} from '../tables/inode-layout.ts';
 import {type Nodes} from '../inode-resolver.ts';
 import {msSince} from '../../util/steady-clock.ts';
 
-/** `MACHINERY.keepLocks` of src/heal/metadata.ts, below the backing's root. */
+/** Path relative to the backing's root. Must match the one in src/heal/metadata.ts. */
 const FILE = cstring('.hekafs/keep-locks');
 /**
- * The node that changes the set removes the file when all nodes have followed. After this time any node removes it: the first has died, or
- * one of them hangs.
+ * The coordinator removes the file when all nodes have switched. After this time any node removes it, assuming that
+ * the coordinator has died or a node hangs.
  */
 const LIMIT_MS = 15_000;
 
+/** Checks and ends the grace period on this node. */
 export class NewLocks {
 	readonly #root: CurrentRoot;
 	readonly #nodes: Nodes;
@@ -28,27 +30,28 @@ export class NewLocks {
 	}
 
 	/**
-	 * To be called after a lock was taken in the new generation.
-	 * @param before the generation in which it was held until now
-	 * @returns 1 when no node has granted new locks since then, else 0; a negative errno when that is not known now
+	 * Checks that a moved lock was protected by the grace period. Call after acquiring the lock in the new generation.
+	 * @param before Generation in which the lock was held until now.
+	 * @returns 1 if no node has granted new locks since; 0 if one may have; a negative errno if that cannot be
+	 *   determined now.
 	 */
 	areHeldBack(generation: number, before: number): number {
 		// Only this node locks files of a local directory.
 		if (!this.#root.isFuse) return 1;
-		// This node was cut off when the change began, or during the previous one: another client may have had the lock on the old servers.
+		// If this node was partitioned when this change began or during the previous one, another client may have had the
+		// lock on the old servers.
 		const found = this.#root.wereHeld(before) ? this.#look(generation) : -ERRNO.ENOENT;
 		if (found === 0) return 1;
 		return found === -ERRNO.ENOENT ? 0 : found;
 	}
 
 	/**
-	 * To be called by the generation's thread from when the generation became current until this returns true.
-	 * @param sinceMs when it became current, by `steadyMs`
-	 * @returns whether new locks are granted
+	 * Enables new locks once the grace period is over. The root thread polls this until it returns true.
+	 * @param sinceMs When the generation became current, from `steadyMs`.
 	 */
 	allow(generation: number, sinceMs: number): boolean {
 		const found = this.#root.isFuse ? this.#look(generation) : -ERRNO.ENOENT;
-		// Nodes that follow later find the file gone, and report their locks as lost.
+		// Nodes that switch later find the file gone and report their locks as lost.
 		if (found === 0 && msSince(sinceMs) > LIMIT_MS)
 			this.#nodes.inDirectory(ROOT_NODE, generation, root => unlinkat(root, FILE));
 		if (found !== -ERRNO.ENOENT) return false;
@@ -56,7 +59,7 @@ export class NewLocks {
 		return true;
 	}
 
-	/** 0: the file exists; -ENOENT: it does not; another negative errno: not known. */
+	/** Returns 0 if the file exists, -ENOENT if it does not, or another negative errno. */
 	#look(generation: number): number {
 		return this.#nodes.inDirectory(ROOT_NODE, generation, root => lookAgain(root, FILE));
 	}

@@ -1,6 +1,10 @@
-/** The POSIX locks of one owner on one file, kept so that they can be taken again in another generation. Pure. */
+/**
+ * Tracks the POSIX byte-range locks of one owner on one file, so that they can be reacquired in another generation. No
+ * I/O.
+ */
 import {F} from '../../posix/locks.ts';
 
+/** One byte-range lock. */
 export interface LockRange {
 	/** F.RDLCK or F.WRLCK. */
 	readonly type: number;
@@ -13,7 +17,10 @@ export interface LockRange {
 
 /** All locks of one owner on one file. */
 export interface OwnedLocks {
-	/** The file handle through which the last lock was taken. Its release ends all of them, whoever the owner is. */
+	/**
+	 * File handle through which the last lock was acquired. Releasing it releases all of these locks, regardless of
+	 * owner.
+	 */
 	readonly via: number;
 	readonly ranges: readonly LockRange[];
 }
@@ -23,7 +30,10 @@ const HEADER_BYTES = 8;
 /** Bytes of one range: type s32, pid s32, start u64, end u64. */
 const RANGE_BYTES = 24;
 
-/** The locks after `change`: it replaces those that it overlaps or, with F.UNLCK, removes them. fcntl(2) */
+/**
+ * Returns the locks after `change`, which replaces the overlapping ranges or, with F.UNLCK, removes them. See
+ * fcntl(2).
+ */
 export const applyLock = (held: readonly LockRange[], change: LockRange): LockRange[] => {
 	const after: LockRange[] = [];
 	for (const range of held) {
@@ -40,6 +50,7 @@ export const applyLock = (held: readonly LockRange[], change: LockRange): LockRa
 };
 
 type Range = Pick<LockRange, 'start' | 'end'>;
+/** Whether two inclusive ranges share a byte. */
 export const overlaps = (one: Range, other: Range): boolean =>
 	one.start <= other.end && other.start <= one.end;
 
@@ -47,6 +58,7 @@ export const overlaps = (one: Range, other: Range): boolean =>
 export const conflicts = (held: LockRange, wanted: Range & Pick<LockRange, 'type'>): boolean =>
 	(held.type === F.WRLCK || wanted.type === F.WRLCK) && overlaps(held, wanted);
 
+/** Encodes locks for storage in the handle table. */
 export const encodeLocks = ({via, ranges}: OwnedLocks): Buffer => {
 	const out = Buffer.alloc(HEADER_BYTES + ranges.length * RANGE_BYTES);
 	out.writeInt32LE(via, 0);
@@ -60,7 +72,7 @@ export const encodeLocks = ({via, ranges}: OwnedLocks): Buffer => {
 	return out;
 };
 
-/** @param bytes of `encodeLocks`; empty: there are no locks */
+/** Decodes the output of `encodeLocks`. An empty buffer means no locks. */
 export const decodeLocks = (bytes: Buffer): OwnedLocks => ({
 	via: bytes.length < HEADER_BYTES ? 0 : bytes.readInt32LE(0),
 	ranges: Array.from(

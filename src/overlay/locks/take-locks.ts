@@ -1,19 +1,21 @@
-/** Takes a handle's locks again, on the same descriptor or on another one. */
+/** Reacquires a handle's locks on the same descriptor or moves them to a new one. */
 import {ERRNO} from '../../posix/errno.ts';
 import {F, flock, LOCK, OFFSET_MAX, ofdSetLock} from '../../posix/locks.ts';
 import {type LockRange} from './lock-ranges.ts';
 
+/** All locks held through one handle. */
 export interface Locked {
 	/** LOCK.SH, LOCK.EX or 0. */
 	readonly flock: number;
 	readonly ranges: readonly LockRange[];
 }
 
+/** Whether the set contains no locks. */
 export const isNothing = (locked: Locked): boolean => locked.flock === 0 && locked.ranges.length === 0;
 
 /**
- * Takes the locks. Safe on a descriptor that has them already.
- * @returns 0, -EAGAIN when there is a conflicting lock, or another negative errno
+ * Acquires the locks without blocking. Idempotent.
+ * @returns 0, -EAGAIN on a conflict, or another negative errno.
  */
 export const takeLocks = (fd: number, locked: Locked): number => {
 	let result = locked.flock === 0 ? 0 : flock(fd, locked.flock | LOCK.NB);
@@ -21,6 +23,7 @@ export const takeLocks = (fd: number, locked: Locked): number => {
 	return result === -ERRNO.EACCES ? -ERRNO.EAGAIN : result;
 };
 
+/** Releases the locks, ignoring errors. */
 export const letGo = (fd: number, {flock: operation, ranges}: Locked): void => {
 	if (operation !== 0) flock(fd, LOCK.UN);
 	if (ranges.length > 0) ofdSetLock(fd, F.UNLCK, 0n, OFFSET_MAX);
@@ -32,11 +35,12 @@ const all = (locked: Locked, operation: number, type: number): Locked => ({
 });
 
 /**
- * Moves locks to a file's new descriptor. When both descriptors lead to the same servers, the old one's locks conflict. They are made
- * shared until the new descriptor has its own, so that no writer gets in between.
- * @param areHeldBack `NewLocks.areHeldBack`, called when the locks are taken
- * @returns 1 when no other node can have had the locks meanwhile; 0 when one can: they are taken all the same if they are free; a negative
- * errno when this can't be told now
+ * Moves locks to a file's new descriptor. If both descriptors reach the same servers, the old locks conflict with the
+ * new ones. They are then downgraded to shared until the new descriptor holds its own, so that no writer can get in
+ * between.
+ * @param checkProtected `LockGracePeriod.checkProtected`, called once the locks are acquired.
+ * @returns 1 if no other node can have held the locks meanwhile; 0 if one may have (they are still acquired if free);
+ *   a negative errno if that cannot be determined now.
  */
 export const moveLocks = (from: number, to: number, locked: Locked, areHeldBack: () => number): number => {
 	const taken = takeLocks(to, locked);
@@ -46,7 +50,7 @@ export const moveLocks = (from: number, to: number, locked: Locked, areHeldBack:
 		letGo(from, locked);
 		return 1;
 	}
-	// Without a conflict the old descriptor has no locks either: the servers have forgotten them.
+	// If there is no conflict, the old descriptor holds no locks either: the servers have dropped them.
 	const isFree = takeLocks(to, all(locked, LOCK.EX, F.WRLCK)) >= 0;
 	const shared = all(locked, LOCK.SH, F.RDLCK);
 	const isKept = !isFree && takeLocks(from, shared) >= 0 && takeLocks(to, shared) >= 0;

@@ -25,22 +25,20 @@ import {MOVED, statDescriptor, statKept} from '../inode-resolver.ts';
 import {pathOfDescriptor, reopen} from '../proc-fd.ts';
 import {dropSetIds} from '../set-ids.ts';
 
-// Makes the servers write to disk what GlusterFS leaves in their memory (docs/adr/0069).
-
-/** GF_XATTR_TRIGGER_SYNC: features/changelog stores no attribute, but writes a record synchronously. */
+/** GF_XATTR_TRIGGER_SYNC: features/changelog does not store this attribute, but writes a record synchronously. */
 const TRIGGER = cstring('glusterfs.geo-rep.trigger-sync');
 const ON = Buffer.from('1');
 
 /**
- * Returns when all earlier changes are on the servers' disks. AFR blames a server that is lost meanwhile for this file. Does nothing on a
- * local backing, which has fsync(2) for that.
- * @param fd of a file or directory; other types lack the attribute
- * @returns 0, or an error of `isLost`
+ * Blocks until all earlier changes are on the servers' disks (ADR-0069). If a server fails meanwhile, AFR blames it
+ * for this file. Does nothing on a local backing, where fsync(2) is sufficient.
+ * @param fd A regular file or directory. Other file types do not support the attribute.
+ * @returns 0 or an `isLost` error.
  */
 const bringToDisk = ({isShared}: Pick<Freshness, 'isShared'>, fd: number): number => {
 	if (!isShared) return 0;
 	const result = setxattr(pathOfDescriptor(fd), TRIGGER, ON);
-	// ESTALE: a file without a name does not survive a power cut anyway.
+	// Ignore ESTALE: an unlinked file does not survive a power failure anyway.
 	return isLost(result) && result !== -ERRNO.ESTALE ? result : 0;
 };
 
@@ -60,8 +58,8 @@ const isBareChown = ({mode, size, atime, mtime}: SetAttr): boolean =>
 	mode === undefined && size === undefined && atime === undefined && mtime === undefined;
 
 /**
- * Makes all changes but that of the size, until one fails.
- * @param fd may be an O_PATH descriptor
+ * Applies all changes except the size, stopping at the first error.
+ * @param fd May be an O_PATH descriptor.
  */
 const setOthers = (fd: number, change: SetAttr): number => {
 	// Owner before mode: chown clears the set-id bits, which a mode in the same request may set again.
@@ -78,6 +76,7 @@ const setOthers = (fd: number, change: SetAttr): number => {
 	return 0;
 };
 
+/** Creates the GETATTR, SETATTR, READLINK and STATFS handlers. */
 export const attributeOperations = (
 	ctx: Context,
 ): Pick<FilesystemOps, 'getattr' | 'setattr' | 'readlink' | 'statfs'> => {
@@ -88,9 +87,9 @@ export const attributeOperations = (
 	};
 
 	/**
-	 * Whether a removed directory is still open on this node; puts its last attributes into `ctx.statx`. The kernel asks for them to check
-	 * permissions before a process goes on in the directory. ESTALE would reach the process; with attributes, its next lookup fails with
-	 * ENOENT, as on a local filesystem. (ADR-0071)
+	 * Checks whether a removed directory is still open on this node, and reads its cached attributes into `ctx.statx`.
+	 * The kernel needs them for its permission check. ESTALE would reach the process, whereas with attributes its next
+	 * lookup fails with ENOENT, as on a local filesystem (ADR-0071).
 	 */
 	const isOpenDirectory = (nodeid: number): boolean => {
 		const handle = inodes.typeOf(nodeid) === S_IFDIR ? handles.pinOpenOf(nodeid, 'directory') : undefined;
@@ -125,8 +124,8 @@ export const attributeOperations = (
 				if (change.mode !== undefined && inodes.typeOf(nodeid) === S_IFLNK) return -ERRNO.EOPNOTSUPP;
 				const set = setOthers(fd, change);
 				if (set < 0) return set;
-				// The private mount has cached the attributes from the answer to the change. Read them before `bringToDisk`, which makes it
-				// drop them.
+				// The private mount has cached the attributes from the reply to the change. Read them before `syncToDisk`
+				// invalidates them.
 				const got = statDescriptor(fd, ctx.statx);
 				if (got === 0 && nodeid === ROOT_NODE) ctx.root.store(generation, ctx.statx);
 				const settled = bringToDisk(ctx.freshness, fd);
@@ -157,25 +156,25 @@ export const attributeOperations = (
 
 	return {
 		getattr(_caller, nodeid, fh) {
-			// P5: each access to a sentinel checks the root's permissions first, so the root is answered from memory.
+			// Every access to a sentinel checks the root's permissions first, so the root is answered from memory (P5).
 			if (nodeid === ROOT_NODE) {
 				ctx.root.refresh();
 				ctx.root.read(ctx.statx);
 				return ctx.attrReply(nodeid);
 			}
-			// After a lock a path must not lead into a directory that has moved, though some process has it open. (P10)
+			// After a lock, a path must not resolve to a directory that has been renamed, even if it is still open (P10).
 			const mustHaveName = inodes.typeOf(nodeid) === S_IFDIR && ctx.hasDentryFromBeforeLock(nodeid);
 			const result = guard.read(generation =>
 				fh === undefined
 					? notReady(nodes.attributes(nodeid, generation, ctx.statx, looked, mustHaveName))
 					: bindings.withHandle(fh, generation, ({fd}) => nodes.descriptorNow(fd, ctx.statx)),
 			);
-			// The kernel then walks the path again.
+			// ESTALE makes the kernel repeat the path walk.
 			if (result === MOVED) return -ERRNO.ESTALE;
 			const isRemovedButOpen =
 				result === -ERRNO.ESTALE &&
 				(isOpenDirectory(nodeid) || (fh !== undefined && ctx.memoryOpens.lastSeen(nodeid, fh, ctx.statx)));
-			// Not to be cached: the kernel would take them for those of the file that has the name now.
+			// Must not be cached: the kernel would attribute them to the file that now has the name.
 			if (isRemovedButOpen) return {statx: ctx.statx, attrTimeoutMs: 0};
 			return result < 0 ? result : ctx.attrReply(nodeid, fh === undefined && result === 0);
 		},
@@ -193,28 +192,26 @@ export const attributeOperations = (
 	};
 };
 
-// Extended attributes of the backing, in the namespaces that belong to users.
-
 type XattrOperations = Pick<FilesystemOps, 'setxattr' | 'getxattr' | 'listxattr' | 'removexattr'>;
 
 const {ENODATA, EOPNOTSUPP, ERANGE} = ERRNO;
 
 /**
- * The overlay stores neither of these, as a GlusterFS mount by default, and answers ENODATA from memory. The kernel asks for the first at each
- * write; the mount is nosuid, so it would have no effect. `ls -l` asks for the second of each file.
+ * These are never stored, as on a default GlusterFS mount, and yield ENODATA from memory. The kernel requests the
+ * first on every write, although it has no effect on a nosuid mount. `ls -l` requests the second for every file.
  */
 const NEVER_STORED = ['security.capability', 'security.selinux'].map(name => Buffer.from(name));
 const isNeverStored = (name: Buffer): boolean => NEVER_STORED.some(each => name.equals(each));
 
 /**
- * `trusted.*`, `glusterfs.*` and the like control replication and healing in GlusterFS. The kernel's permission check would ignore
- * `system.posix_acl_*` (no FUSE_POSIX_ACL). The overlay supports neither.
+ * Only user namespaces are supported. `trusted.*`, `glusterfs.*` and similar control GlusterFS replication and
+ * healing, and the kernel's permission check would ignore `system.posix_acl_*` (no FUSE_POSIX_ACL).
  */
 const isOurs = (name: Buffer): boolean => isOfUsers(name) && !isNeverStored(name);
 
 /**
- * Moves the users' attributes to the front of a list of NUL-terminated names.
- * @returns how many bytes they take
+ * Removes unsupported attributes from a listxattr(2) result, in place.
+ * @returns The new length in bytes.
  */
 export const filterNames = (list: Buffer): number => {
 	let kept = 0;
@@ -230,6 +227,7 @@ export const filterNames = (list: Buffer): number => {
 	return kept;
 };
 
+/** Creates the handlers for extended attributes. */
 export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperations => {
 	const list = Buffer.alloc(XATTR_SIZE_MAX);
 	const changed = (fd: number, result: number): number => (result < 0 ? result : bringToDisk(freshness, fd));
@@ -245,7 +243,7 @@ export const xattrOperations = ({guard, nodes, freshness}: Context): XattrOperat
 						fd => changed(fd, setxattr(pathOfDescriptor(fd), name, value, flags)),
 						true,
 					),
-				// With XATTR_CREATE or XATTR_REPLACE a repeated call may get another answer.
+				// Not idempotent with XATTR_CREATE or XATTR_REPLACE.
 				flags === 0 ? repeatable : undefined,
 			);
 		},

@@ -16,17 +16,18 @@ const FALLOC_FL_ZERO_RANGE = 0x10;
 /** FALLOC_FL_COLLAPSE_RANGE and FALLOC_FL_INSERT_RANGE: a repeated call moves the data twice. */
 const MOVES_DATA = 0x08 | 0x20;
 
-/** Most that one COPY_FILE_RANGE copies: slow servers must manage it within the deadline. The client asks for the rest. */
+/** Limit for one COPY_FILE_RANGE, so that slow servers finish within the deadline. The client requests the rest. */
 const COPIED_MAX_BYTES = 4n << 20n;
 
 type DataOperations = Pick<FilesystemOps, 'read' | 'write' | 'fallocate' | 'lseek' | 'copyFileRange'>;
 
+/** Creates the handlers that read and write file content. */
 export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: Context): DataOperations => ({
 	read: (_caller, _nodeid, fh, offset, _flags, into) =>
 		guard.read(generation => bindings.withHandle(fh, generation, ({fd}) => pread(fd, into, offset))),
 
 	write(caller, nodeid, fh, offset, flags, data, killSuidgid) {
-		// Until the file has been unchanged for 10 s, each open asks the backing, and the kernel drops its pages.
+		// Until the file has been unchanged for 10 s, each open queries the backing and the kernel drops the cached pages.
 		kept.forget(nodeid);
 		let isOfKilled = guard.isRepeated();
 		const run = (generation: number): number =>
@@ -40,22 +41,23 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 					append === (opened & O.APPEND)
 						? writeAsOpened(fd, append, data, offset)
 						: writeOtherwise(fd, bindings.backingFlags(append), data, offset);
-				// The backing is a FUSE filesystem that passes O_DIRECT on, and needs aligned buffers: append without O_DIRECT.
+				// The backing is a FUSE filesystem that honours O_DIRECT and needs aligned buffers. Append without O_DIRECT.
 				const result =
 					written === -ERRNO.EINVAL && append !== 0 ? writeOtherwise(fd, append, data, offset) : written;
 				if (result >= 0 && kept.isAhead(nodeid)) stampAnew(fd, statx, beganMs);
 				return result;
 			});
-		// With O_APPEND on the backing's descriptor, each write goes to the end, so writers on different nodes don't overwrite
-		// each other. A repeated append could write a line twice. The offset is the size that the kernel knew: if the file still has it,
-		// the append was not done.
+		// The backing descriptor has O_APPEND, so writers on different nodes do not overwrite each other, but a retry
+		// could write a line twice. `offset` is the size that the kernel knew. If the file still has that size, the append
+		// did not happen.
 		const inspectAppend = (generation: number): MutationFate<number> =>
 			bindings.withHandle(fh, generation, ({fd}) => {
 				const result = statDescriptor(fd, statx, isOfKilled);
 				if (result < 0) return result;
 				const size = statx.readBigUInt64LE(STATX.size);
 				if (size === offset) return NOT_DONE;
-				// All that a killed process has asked for is carried out or never will be. That can't be said after a lost answer.
+				// Requests of a crashed process have either completed or never will. After a lost reply, one may still be in
+				// flight.
 				const isDone = isOfKilled ? wasAppended(fd, offset, size, data) : undefined;
 				return isDone === undefined ? UNKNOWN : isDone ? data.length : NOT_DONE;
 			});
@@ -81,7 +83,8 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 
 	copyFileRange(caller, from, to, length) {
 		kept.forget(to.nodeid);
-		// Opened from memory: the kernel copies what it shows, and only up to the length that it knows. The file may be longer by now.
+		// The source was opened from cache and may have grown since. Make the kernel copy its cached view, up to the
+		// length that it knows.
 		if (lateOpens.of(from.nodeid).includes(from.fh)) return -ERRNO.EOPNOTSUPP;
 		const size = length < COPIED_MAX_BYTES ? length : COPIED_MAX_BYTES;
 		return guard.mutate(
@@ -101,14 +104,17 @@ export const dataOperations = ({guard, bindings, root, statx, kept, lateOpens}: 
 	},
 });
 
-/** An append moves the position of the open file, which outlives this process: by it the next one tells whose bytes stand there. */
+/**
+ * Appends use write(2), which advances the file offset. The offset survives a crash, so the next process can tell
+ * whether the append was its predecessor's.
+ */
 const writeAsOpened = (fd: number, append: number, data: Buffer, offset: bigint): number =>
 	append === 0 ? pwrite(fd, data, offset) : write(fd, data);
 
 /**
- * Writes through a descriptor of its own, with other flags than the handle's. Only the WRITE says whether it appends: fcntl(F_SETFL) can
- * change O_APPEND on an open file, and the kernel writes back a memory map through any handle of the file. Other threads use the handle's
- * descriptor, so its flags must not change.
+ * Writes through a temporary descriptor with different flags. O_APPEND can differ per WRITE: fcntl(F_SETFL) can change
+ * it, and the kernel writes back a memory map through any handle of the file. The handle's descriptor is shared
+ * between threads, so its flags must not change.
  */
 const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint): number => {
 	const own = reopen(fd, O.WRONLY | flags);
@@ -119,8 +125,9 @@ const writeOtherwise = (fd: number, flags: number, data: Buffer, offset: bigint)
 };
 
 /**
- * Moves an mtime that a write has left as it was by a nanosecond, so that other nodes see that the file has changed.
- * @param beganMs when the write began, as Date.now(): this node's clock may have passed the mtime since
+ * If a write left the mtime unchanged because it lies in the future, advances it by 1 ns so that other nodes notice
+ * the change.
+ * @param beganMs Start of the write, from Date.now(). The local clock may have passed the mtime since.
  */
 const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
 	if (statDescriptor(fd, statx) < 0 || !isFromAhead(statx, beganMs - 1)) return;
@@ -129,13 +136,13 @@ const stampAnew = (fd: number, statx: Buffer, beganMs: number): void => {
 	futimens(fd, 'omit', nsec < 1e9 ? {sec, nsec} : {sec: sec + 1n, nsec: 0});
 };
 
-/** More than others append between two looks at the length. */
+/** Upper bound on what other nodes append between two size checks. */
 const APPENDED_MAX_BYTES = 1 << 20;
 const SEEK_CUR = 1;
 
 /**
- * Whether a killed process has appended the data to a file that had ended at `from`.
- * @returns undefined when that can't be told: another node may have appended the same, or only a part may be there
+ * Determines whether a crashed process appended `data` to a file whose size was `from`.
+ * @returns Undefined if unknown: another node may have appended the same bytes, or the append may be partial.
  */
 const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): boolean | undefined => {
 	const length = Number(size - from);
@@ -154,7 +161,7 @@ const wasAppended = (fd: number, from: bigint, size: bigint, data: Buffer): bool
 };
 
 /**
- * FALLOCATE and COPY_FILE_RANGE have no flag that asks to drop the set-id bits. hekafsd makes the change as root, which keeps them, so drop
- * them for all other users.
+ * FALLOCATE and COPY_FILE_RANGE carry no flag for dropping the set-ID bits. hekafsd acts as root, which preserves
+ * them, so drop them for every non-root caller.
  */
 const dropForUser = (fd: number, caller: Caller): number => (caller.uid === 0 ? 0 : dropSetIds(fd, caller));

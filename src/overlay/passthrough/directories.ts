@@ -13,15 +13,16 @@ import {isSettled} from '../caches/kept-pages.ts';
 type DirectoryOperations = Pick<FilesystemOps, 'opendir' | 'readdir' | 'releasedir'>;
 
 const CHUNK_BYTES = 65536;
-/** Chunks that each thread keeps: the kernel reads about a page at a time. */
+/** Chunks cached per thread. The kernel reads only about a page at a time. */
 const CHUNKS = 4;
 /** An older chunk is read again, so that a slow reader sees changes in the directory. */
 const CHUNK_MAX_AGE_MS = 1000;
-/** How long to rely on attributes that the private mount cached with the names; it keeps them for 0.1 s. */
+/** How long to rely on the attributes that the private mount caches with a listing. It keeps them for 0.1 s. */
 const ATTRIBUTES_MAX_AGE_MS = 80;
 /**
- * How many entries get attributes at the start of a listing, when the kernel always asks for them (READDIRPLUS_AUTO). If a process uses
- * some of them, the kernel asks for the rest. A process that only wants names does not wait for a thousand of them.
+ * Number of entries that get attributes at the start of a listing, where the kernel always requests them
+ * (READDIRPLUS_AUTO). If a process uses them, the kernel requests the rest. A process that needs only names does not
+ * wait for a thousand stats.
  */
 const UNASKED = 32;
 const SEEK_SET = 0;
@@ -30,11 +31,11 @@ const DOT = 0x2e;
 /** Entries from one getdents64, and how far the kernel has read them. */
 interface Chunk {
 	fh: number;
-	/** The handle's descriptor, which is another one on another mount. */
+	/** The handle's descriptor, which changes with the generation. */
 	fd: number;
 	/** As `Listings.passOf`. */
 	pass: number;
-	/** The cookie of the next READDIR if the kernel goes on in order, and the offset of that entry in `data`. */
+	/** Expected cookie of the next sequential READDIR, and the offset of that entry in `data`. */
 	cookie: bigint;
 	at: number;
 	readonly data: Buffer;
@@ -52,26 +53,26 @@ const newChunk = (): Chunk => {
 	return {fh: 0, fd: -1, pass: 0, cookie: 0n, at: 0, data, words, size: 0, readAtMs: 0};
 };
 
-/** The directory that is listed. */
+/** The directory being listed. */
 interface OpenDirectory {
 	readonly fd: number;
 	readonly nodeid: number;
-	/** The thread that lists it. */
+	/** Thread ID of the caller. */
 	readonly asker: number;
 }
 
 const isDots = (name: Buffer): boolean =>
 	name[0] === DOT && (name.length === 1 || (name.length === 2 && name[1] === DOT));
 
-/** The chunks that a thread read last. */
+/** Caches the chunks that a thread read most recently. */
 class Chunks {
 	readonly #chunks: Chunk[] = [];
 	#next = 0;
 
-	/** @returns a chunk positioned at that cookie, with size 0 at the end of the directory; or a negative errno */
+	/** Returns a chunk positioned at the cookie (size 0 at the end of the directory), or a negative errno. */
 	at({fh, fd, pass}: Pass, cookie: bigint, maxAgeMs: number): Chunk | number {
 		const now = performance.now();
-		// Cookie 0 is a new listing or rewinddir(3), which must see the directory as it is.
+		// Cookie 0 starts a new listing or follows rewinddir(3), and must see the current directory.
 		if (cookie !== 0n)
 			for (const chunk of this.#chunks)
 				if (
@@ -81,7 +82,7 @@ class Chunks {
 					chunk.cookie === cookie &&
 					now - chunk.readAtMs < maxAgeMs
 				)
-					// An empty chunk is the end of the directory, which the kernel asks for once more after the last names.
+					// An empty chunk marks the end of the directory, which the kernel requests once more after the last names.
 					if (chunk.at < chunk.size || chunk.size === 0) return chunk;
 		return this.#read({fh, fd, pass}, cookie);
 	}
@@ -108,12 +109,16 @@ class Chunks {
 	}
 }
 
+/** Creates the handlers that open and list directories. */
 export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	const {guard, nodes, handles, bindings, listings, freshness} = ctx;
 	const chunks = new Chunks();
 	const names = new ListedNames(handles);
 
-	/** @returns the entry with a lookup reference; undefined for `.` and `..`, a name that was removed meanwhile, and one that has to wait */
+	/**
+	 * Looks up an entry and takes a lookup reference. Returns undefined for `.` and `..`, a removed name, and a file
+	 * with a stale dentry.
+	 */
 	const entryOf = ({fd, nodeid, asker}: OpenDirectory, name: Buffer): Entry | undefined => {
 		if (isDots(name) || nodes.nameNow(fd, nodeid, name, ctx.statx) < 0) return undefined;
 		if (ctx.hasFormerDentry(nodeid, name)) return undefined;
@@ -131,7 +136,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	};
 
 	const cookieAt = ({data}: Chunk, at: number): bigint => data.readBigInt64LE(at + DIRENT64.offset);
-	/** The same in 53 bits, without a bigint. */
+	/** The cookie truncated to 53 bits, to avoid a bigint. */
 	const positionAt = ({words}: Chunk, at: number): number => {
 		const word = (at + DIRENT64.offset) >>> 2;
 		return (words[word + 1]! & 0x1f_ffff) * 2 ** 32 + words[word]!;
@@ -141,10 +146,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 		return data.subarray(start, start + nameLengthOf(data, at));
 	};
 
-	/**
-	 * Adds one entry to the answer, with its attributes.
-	 * @returns false when the answer is full
-	 */
+	/** Adds one entry with attributes to the reply. Returns false if the reply is full. */
 	const giveEntry = (chunk: Chunk, directory: OpenDirectory, sink: DirSink): boolean => {
 		const {data, at} = chunk;
 		const name = nameAt(chunk, at);
@@ -161,9 +163,9 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 		freshness.isShared && performance.now() - readAtMs >= ATTRIBUTES_MAX_AGE_MS;
 
 	/**
-	 * Adds entries of a chunk to the answer, from its position to its end, or until their attributes are too old.
-	 * @param attributes how many entries get attributes
-	 * @returns false when the answer is full
+	 * Adds a chunk's remaining entries to the reply, stopping early if their cached attributes expire.
+	 * @param attributes Number of entries that get attributes.
+	 * @returns False if the reply is full.
 	 */
 	const giveChunk = (chunk: Chunk, directory: OpenDirectory, sink: DirSink, attributes: number): boolean => {
 		const {data, words} = chunk;
@@ -185,7 +187,8 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 			}
 			last = chunk.at;
 			chunk.at += data[last + DIRENT64.recordLength]! | (data[last + DIRENT64.recordLength + 1]! << 8);
-			// Each further stat would ask the servers. Reading the directory again brings the attributes of the rest together.
+			// Each further stat would query the servers. Rereading the directory fetches the remaining attributes in one
+			// request.
 			if (left > 0 && isOld(chunk)) break;
 		}
 		if (last >= 0) chunk.cookie = cookieAt(chunk, last);
@@ -193,8 +196,8 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 	};
 
 	/**
-	 * How many entries get attributes. The kernel asks for them at the start of a listing whether or not a process wants them. The private
-	 * mount has cached them with the names, except after a lock on this node: then each one would ask the servers.
+	 * Decides how many entries get attributes. The kernel requests them at the start of every listing. They are cheap if
+	 * the private mount cached them with the names, but after a lock on this node each one queries the servers.
 	 */
 	const attributesFrom = (offset: bigint): number => {
 		const cheap = freshness.isShared && !freshness.mustRevalidateNames;
@@ -221,7 +224,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 					const from = names.resume(fh, generation, offset);
 					// An error is better than a listing that silently lacks names.
 					if (from === undefined) return -ERRNO.ESTALE;
-					// The kernel must not keep a listing with positions of two mounts.
+					// The kernel must not cache a listing that mixes offsets from two mounts.
 					if (names.hasMoved) ctx.kept.forget(nodeid);
 					const pass = {fh, fd, pass: listings.passOf(fh, offset === 0n)};
 					for (let cookie = from; ;) {
@@ -232,7 +235,7 @@ export const directoryOperations = (ctx: Context): DirectoryOperations => {
 							continue;
 						}
 						names.keep(fh);
-						// After an error the kernel asks for the rest.
+						// Return the entries so far. The kernel requests the rest and gets the error then.
 						return typeof chunk === 'number' && !names.hasGiven ? chunk : 0;
 					}
 				}),

@@ -1,4 +1,4 @@
-/** OPEN, CREATE, TMPFILE, FLUSH, RELEASE, FSYNC on the backing: the life of a file handle. */
+/** OPEN, CREATE, TMPFILE, FLUSH, RELEASE and FSYNC on the backing. */
 import {type Caller, type Entry, type FilesystemOps, type OpenReply} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
 import {ERRNO} from '../../posix/errno.ts';
@@ -26,10 +26,11 @@ type FileOperations = Pick<
 >;
 type Created = Exclude<ReturnType<FilesystemOps['create']>, number>;
 
-/** How often CREATE starts over when another node makes and removes the name in between. */
+/** Attempts of a CREATE that races with another node creating and removing the name. */
 const TRIES = 8;
 const THIS_DIRECTORY = cstring('.');
 
+/** Creates the handlers that open, sync and close files. */
 export const fileOperations = (ctx: Context): FileOperations => {
 	const {guard, nodes, handles, held, bindings} = ctx;
 
@@ -49,7 +50,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 				const keep = ctx.kept.mayKeep(nodeid, ctx.statx);
 				const readsPages = (flags & O.ACCMODE) !== O.WRONLY && (flags & (O.APPEND | O.DIRECT)) === 0;
 				if (!keep && readsPages && ctx.freshness.isShared) {
-					// The private mount has the length anew, too, when the kernel asks for it.
+					// Refresh the private mount's file size before the kernel requests it.
 					const anew = statDescriptor(fd, ctx.statx, true);
 					if (anew < 0) {
 						close(fd);
@@ -60,7 +61,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 				ctx.memoryOpens.seen(nodeid, ctx.statx);
 				return openHandle(nodeid, fd, flags, generation, keep);
 			};
-			// `run` asks for the attributes of the new descriptor.
+			// `run` stats the new descriptor, which can fail with EBADFD during a reconnect.
 			const open = (generation: number): OpenReply | number => notReady(run(generation));
 			if (opensForWriting(flags)) return guard.mutate(open, repeatable);
 			return guard.read(generation => ctx.memoryOpens.open(nodeid, flags, ctx.statx) ?? open(generation));
@@ -85,8 +86,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 						return created(fd, flags, generation, () => ctx.entry(parent, name));
 					}),
 				generation =>
-					// Without O_EXCL it does not matter which node made the file. With it, only one caller may be told that it made the
-					// file.
+					// Without O_EXCL it does not matter which node created the file. With O_EXCL, only one caller may succeed.
 					made || !tried || (flags & O.EXCL) === 0
 						? NOT_DONE
 						: nodes.inDirectory(parent, generation, directory => {
@@ -122,7 +122,8 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		},
 
 		release: (_caller, nodeid, fh) => {
-			// First: a thread that opens a handle for locks through this one meanwhile either sees that, or its handle is found.
+			// Close first: a thread that concurrently opens a lock handle through this one either sees the close, or its
+			// handle is found below.
 			const fd = handles.close(fh);
 			endLocksVia(nodeid, fh);
 			if (fd >= 0) close(fd);
@@ -132,7 +133,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		fsyncdir: (_caller, _nodeid, fh, dataOnly) => sync(fh, dataOnly),
 	};
 
-	/** Always tries O_EXCL first: of several nodes, exactly one makes the file. */
+	/** Always tries O_EXCL first, so that exactly one of several nodes creates the file. */
 	const createFile = (
 		caller: Caller,
 		directory: number,
@@ -153,17 +154,17 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	};
 
 	/**
-	 * Opens a file that another node has made since the kernel found the name free. The kernel checks no permissions on a file that it
-	 * believes to be new, so open(2) runs with the caller's ids. Where that gives EACCES, the answer is ESTALE: the kernel looks the name up
-	 * again and checks the permissions itself.
+	 * Opens a file that another node created after the kernel found the name free. The kernel skips permission checks
+	 * for a file that it considers new, so open(2) runs with the caller's IDs. EACCES becomes ESTALE, which makes the
+	 * kernel repeat the lookup and check permissions itself.
 	 */
 	const openFound = (caller: Caller, directory: number, {parent, name}: Dentry, flags: number): number => {
 		const found = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
 		if (found < 0) return nodes.confirmed(found, directory, name);
 		const result = statDescriptor(found, ctx.statx);
 		const isFile = (ctx.statx.readUInt16LE(STATX.mode) & S_IFMT) === S_IFREG;
-		// After ESTALE the kernel looks the name up again. It then treats another type as what it is. The lookup waits for a former dentry, and
-		// removes a name that is back.
+		// ESTALE makes the kernel repeat the lookup, which handles other file types, waits for a stale dentry to expire,
+		// and removes a resurrected name.
 		const mayOpen = result === 0 && isFile && !ctx.hasFormerDentry(parent, name) && !ctx.isBack(parent, name);
 		const fd =
 			result < 0 ? result : mayOpen ? asCaller(caller, directory, () => reopen(found, flags)) : -ERRNO.ESTALE;
@@ -171,7 +172,7 @@ export const fileOperations = (ctx: Context): FileOperations => {
 		return fd === -ERRNO.EACCES ? -ERRNO.ESTALE : fd;
 	};
 
-	/** Answers CREATE or TMPFILE with the file of `fd`. */
+	/** Builds the reply to CREATE or TMPFILE. Closes `fd` on failure. */
 	const created = (
 		fd: number,
 		flags: number,
@@ -191,8 +192,8 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	};
 
 	/**
-	 * Makes a handle for the descriptor, or closes it when the table of handles is full.
-	 * @param keep whether the kernel may keep its cached pages of the file
+	 * Creates a handle for the descriptor. Closes the descriptor and returns -ENFILE if the handle table is full.
+	 * @param keepCache Whether the kernel may keep its cached pages of the file.
 	 */
 	const openHandle = (
 		nodeid: number,
@@ -206,8 +207,8 @@ export const fileOperations = (ctx: Context): FileOperations => {
 			close(fd);
 			return -ERRNO.ENFILE;
 		}
-		// An append must reach the backing in one piece. The page cache may split it, and a writer on another node could get in between.
-		// O_DIRECT asks to bypass the cache anyway.
+		// An append must reach the backing in one piece. The page cache could split it and let a writer on another node
+		// interleave. O_DIRECT bypasses the cache by definition.
 		const openFlags = (flags & (O.APPEND | O.DIRECT)) !== 0 ? FOPEN.DIRECT_IO : keep ? FOPEN.KEEP_CACHE : 0;
 		return {fh, openFlags};
 	};
@@ -219,8 +220,8 @@ export const fileOperations = (ctx: Context): FileOperations => {
 	};
 
 	/**
-	 * Releases the locks of an open file description (F_OFD_SETLK), which end with it. For their owner the kernel sends no FLUSH, only this
-	 * RELEASE. A process with POSIX locks through this handle has closed it before, which released them.
+	 * Releases open file description locks (F_OFD_SETLK). The kernel sends no FLUSH for their owner, only RELEASE. POSIX
+	 * locks taken through this handle were already released by FLUSH.
 	 */
 	const endLocksVia = (nodeid: number, fh: number): void => {
 		for (const lock of handles.pinLocksOf(nodeid))
@@ -229,12 +230,15 @@ export const fileOperations = (ctx: Context): FileOperations => {
 			});
 	};
 
-	/** Unlocks explicitly: for a file without a name the descriptor may be a dup(2), and closing that releases no lock. */
+	/**
+	 * Unlocks explicitly. For an unlinked file the descriptor may come from dup(2), and closing it would not release the
+	 * lock.
+	 */
 	const endLock = (lock: Handle): void =>
 		held.exclusively(lock.fh, () => {
 			if (decodeLocks(handles.bytesOf(lock.fh)).ranges.length > 0)
 				ofdSetLock(lock.fd, F.UNLCK, 0n, OFFSET_MAX);
-			// A lost lock stays marked: its holder still gets an error, at the latest from this close(2).
+			// A lost lock stays marked, so that its holder gets an error from this close(2) at the latest.
 			for (const each of bindings.usedWith(lock)) if (!held.isLost(each)) held.letGo(each);
 			handles.close(lock.fh);
 		});

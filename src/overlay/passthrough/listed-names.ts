@@ -1,17 +1,20 @@
 /**
- * Which names the kernel has got of an open directory. Each mount's servers, and each copy, have an order and positions of their own: a
- * listing that goes over from one to another begins there anew, and leaves out the names that were given before.
+ * Tracks the names already returned for an open directory. Each mount and the mirror have their own order and offsets,
+ * so a listing that crosses a switch restarts and skips the names returned before.
  */
 import {type HandleTable} from '../tables/handle-table.ts';
 
-/** Of a longer listing only the beginning is kept: 128 KiB. */
+/** Only this many names of a listing are tracked (128 KiB). */
 const NAMES_MAX = 8191;
 
-/** Cells kept with the handle: the generation, how many names came from earlier ones, and for each name its position and its key. */
+/**
+ * Layout stored with the handle: the generation, the number of names from earlier generations, then an offset and a
+ * key per name.
+ */
 const HEADER = 2;
 const PAIR = 2;
 
-/** A digest of the name that begins there and ends with a NUL or with the bytes. */
+/** Computes a 53-bit hash of the name that starts at `from` and ends at a NUL or the end of `bytes`. */
 export const keyOf = (bytes: Uint8Array, from = 0): number => {
 	let low = 0;
 	let high = 0;
@@ -22,18 +25,18 @@ export const keyOf = (bytes: Uint8Array, from = 0): number => {
 	return (high >>> 11) * 2 ** 32 + (low >>> 0);
 };
 
-/** For one thread: `resume`, then `has` and `add` for each name, then `keep`. */
+/** Per-thread state of one READDIR. Call `resume`, then `has` and `add` for each name, then `save`. */
 export class ListedNames {
 	readonly #handles: HandleTable;
 	readonly #cells = new Float64Array(HEADER + NAMES_MAX * PAIR);
 	readonly #bytes = new Uint8Array(this.#cells.buffer);
-	/** Cells in use. */
+	/** Number of elements in use. */
 	#end = HEADER;
-	/** Whether the kernel gets a name since `resume`. */
+	/** Whether a name has been added since `resume`. */
 	hasGiven = false;
-	/** Whether these are all names up to the present position. */
+	/** Whether all names up to the current offset are tracked. */
 	#isWhole = true;
-	/** The keys of the names that came from other generations. */
+	/** Keys of the names returned in earlier generations. */
 	readonly #before = new Set<number>();
 
 	constructor(handles: HandleTable) {
@@ -41,8 +44,9 @@ export class ListedNames {
 	}
 
 	/**
-	 * @param offset the position from which the kernel wants names; 0: a new listing
-	 * @returns where to go on in that generation; undefined if the names before that position are not known
+	 * Loads the state of a pinned directory handle.
+	 * @param offset Offset that the kernel requests. 0 starts a new listing.
+	 * @returns The offset to read from in this generation, or undefined if the names before `offset` are unknown.
 	 */
 	resume(fh: number, generation: number, offset: bigint): bigint | undefined {
 		const cells = this.#cells;
@@ -71,12 +75,15 @@ export class ListedNames {
 		return this.#before.size > 0;
 	}
 
-	/** Whether the kernel got the name in another generation. */
+	/** Whether the name was returned in an earlier generation. */
 	has(key: number): boolean {
 		return this.#before.has(key);
 	}
 
-	/** Notes a name that the kernel gets. @param position that of the next one, in 53 bits */
+	/**
+	 * Records a name that is returned to the kernel.
+	 * @param position Offset of the next entry, truncated to 53 bits.
+	 */
 	add(position: number, key: number): void {
 		this.hasGiven = true;
 		if (!this.#isWhole || this.#end === this.#cells.length) return;
@@ -84,7 +91,7 @@ export class ListedNames {
 		this.#cells[this.#end++] = key;
 	}
 
-	/** Keeps the names with the pinned handle. */
+	/** Stores the state with the pinned handle. */
 	keep(fh: number): void {
 		this.#handles.setBytes(fh, this.#bytes.subarray(0, this.#end * Float64Array.BYTES_PER_ELEMENT));
 	}

@@ -1,4 +1,4 @@
-/** flock and POSIX locks, forwarded to the backing so that they hold between nodes. */
+/** Forwards flock and POSIX locks to the backing, so that they apply across nodes. */
 import {type Caller, type FilesystemOps, type LockRequest} from '../../fuse/filesystem.ts';
 import {close, dup, O} from '../../posix/files.ts';
 import {ERRNO} from '../../posix/errno.ts';
@@ -19,18 +19,19 @@ const FLOCK_OPERATIONS = new Map<number, number>([
 ]);
 
 /**
- * Whether the answer to a request for a lock means that an earlier one of the same owner may be gone, too: if AFR gets a lock from fewer bricks
- * than a quorum, it releases it on the others, even if it was held there before (ADR-0070).
+ * Whether a failed lock request may also have released the owner's earlier lock. If AFR acquires a lock on fewer
+ * bricks than a quorum, it releases it on the others, even where it was already held (ADR-0070).
  */
 const isTakenBack = (result: number): boolean => notReady(result) === -ERRNO.ENOTCONN;
 
+/** Creates the GETLK and SETLK handlers. Neither waits for a conflicting lock; the FUSE layer retries SETLKW. */
 export const lockOperations = (ctx: Context): LockOperations => {
 	const {guard, nodes, handles, held, bindings, connections, root} = ctx;
 
 	/**
-	 * Locks or unlocks through a handle. If the handle has lost a lock, this fails with EBADFD, even when it unlocks; afterwards the handle
-	 * is usable again.
-	 * @param change locks or unlocks; returns its result, and whether the handle still holds a lock
+	 * Locks or unlocks through a handle. If the handle has lost a lock, this fails with EBADFD. An unlock fails that way
+	 * too, but makes the handle usable again.
+	 * @param change Makes the system call. Returns its result and whether the handle still holds a lock.
 	 */
 	const changeLock = (
 		fh: number,
@@ -39,8 +40,8 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		{type, request, undoes, pid}: LockRequest,
 		change: (fd: number) => readonly [result: number, locked: boolean],
 	): number => {
-		// During a change of the server set another node may still have the lock: it may be cut off, or not have taken the lock on the new
-		// servers yet.
+		// During a change of the server set, another node may still hold the lock: it may be partitioned, or may not have
+		// reclaimed the lock on the new servers yet.
 		const endMs = performance.now() + guard.waitMs;
 		const leftMs = (): number => Math.max(0, endMs - performance.now());
 		if (type !== F.UNLCK && !(guard.awaitSwitch() && root.awaitLocks(generation, leftMs())))
@@ -53,7 +54,7 @@ export const lockOperations = (ctx: Context): LockOperations => {
 				if (undoes === true && held.lockedBy(fh) !== request) return 0;
 				const isLost = held.isLost(fh);
 				if (isLost && type !== F.UNLCK) return -EBADFD;
-				// Look before locking: a brick that restarts in between has forgotten the lock.
+				// Read the epoch before locking, so that a brick restart in between is detected.
 				const epoch = type === F.UNLCK ? 0 : connections.look(generation);
 				if (epoch < 0) return epoch;
 				const used = bindings.usedWith(handle);
@@ -80,8 +81,8 @@ export const lockOperations = (ctx: Context): LockOperations => {
 				const before = held.flockOf(fh);
 				const result = flock(fd, operation | LOCK.NB);
 				if (result === 0) held.setFlock(fh, operation === LOCK.UN ? 0 : operation);
-				// flock(2) gives up the shared lock when it can't convert it. Otherwise two processes that both want the exclusive lock
-				// would wait for each other for ever.
+				// flock(2) drops the shared lock when an upgrade fails. Otherwise two processes that both upgrade would
+				// deadlock.
 				else if (result === -EAGAIN && held.flockOf(fh) === LOCK.SH && flock(fd, LOCK.UN) === 0)
 					held.setFlock(fh, 0);
 				else if (before !== 0 && operation !== LOCK.UN && isTakenBack(result)) held.lose(fh);
@@ -92,15 +93,16 @@ export const lockOperations = (ctx: Context): LockOperations => {
 	};
 
 	/**
-	 * Opens a descriptor for the owner's locks: each owner needs an open file description of its own. GlusterFS can't reopen a file without
-	 * a name. There a dup(2) of the client's descriptor serves, and only processes that share that descriptor are not told apart.
+	 * Opens a descriptor for an owner's locks, since each owner needs its own open file description. GlusterFS cannot
+	 * reopen an unlinked file, so that case uses dup(2) of the client's descriptor. Processes that share that descriptor
+	 * then count as one owner.
 	 */
 	const descriptorFor = (nodeid: number, via: number, generation: number): number => {
 		const fd = nodes.open(nodeid, generation, O.RDWR);
 		return fd === -ESTALE ? bindings.withHandle(via, generation, handle => dup(handle.fd)) : fd;
 	};
 
-	/** Makes the handle for the owner's locks, and pins it. */
+	/** Creates and pins the handle for an owner's locks. */
 	const openLock = (nodeid: number, {owner, fh: via}: LockRequest, generation: number): Handle | number => {
 		const fd = descriptorFor(nodeid, via, generation);
 		if (fd < 0) return fd;
@@ -114,7 +116,7 @@ export const lockOperations = (ctx: Context): LockOperations => {
 			return handle ?? -ENOLCK;
 		}
 		if (bindings.boundIn(via, generation) !== -EBADF) return handle;
-		// The client was killed while this thread opened the file: the file handle's release has not seen the new one.
+		// The client was killed while this thread opened the file, and its RELEASE missed the new handle.
 		handles.close(handle.fh);
 		return bindings.release(handle, () => -EBADF);
 	};
@@ -141,7 +143,7 @@ export const lockOperations = (ctx: Context): LockOperations => {
 						if (isLost) bindings.lose(own);
 						return [result === -EACCES ? -EAGAIN : result, ranges.length > 0];
 					}
-					// A lock that is not recorded would be lost with the next generation: without room for it, unlock.
+					// An unrecorded lock would be lost at the next switch, so unlock if there is no space to record it.
 					const after = applyLock(ranges, lock);
 					if (handles.setBytes(fh, encodeLocks({via: lock.fh, ranges: after})))
 						return [ranges.some(range => overlaps(range, lock)) ? 1 : result, after.length > 0];
@@ -152,8 +154,8 @@ export const lockOperations = (ctx: Context): LockOperations => {
 		});
 
 	/**
-	 * The process that holds a conflicting lock. The backing sees only this node's descriptors; the table of handles has the process ids.
-	 * @returns 0 when the lock is another node's
+	 * Finds the PID that holds a conflicting lock, which the backing cannot report because it sees only hekafsd's
+	 * descriptors. Returns 0 if the holder is on another node.
 	 */
 	const holderOf = (nodeid: number, wanted: ByteLock): number => {
 		let pid = 0;

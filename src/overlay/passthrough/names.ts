@@ -1,4 +1,4 @@
-/** LOOKUP, and the operations that make, move and remove names on the backing, except CREATE. */
+/** LOOKUP, and the operations other than CREATE that create, rename and remove names on the backing. */
 import {type Caller, type Entry, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat} from '../../posix/files.ts';
@@ -25,8 +25,6 @@ import {S_IFDIR, S_IFMT} from '../tables/identity.ts';
 import {type Dentry, ROOT_NODE} from '../tables/inode-layout.ts';
 import {type Nodes, statDescriptor} from '../inode-resolver.ts';
 
-// Answers a LOOKUP in the backing.
-
 const DIRECTORY_ONLY = O.PATH | O.DIRECTORY | O.NOFOLLOW | O.CLOEXEC;
 
 const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
@@ -39,7 +37,9 @@ const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
 			return entry === -ERRNO.ENOENT ? ctx.saidAbsent(parent, name) : entry;
 		});
 
-	/** Whether the name exists neither in its directory, which another node has replaced or removed, nor in the one that replaced it. */
+	/**
+	 * For a directory that another node has replaced or removed: whether the name is also absent from the replacement.
+	 */
 	const isNowhere = (generation: number, parent: number, name: Buffer): boolean => {
 		const place = inodes.placeOf(parent);
 		if (place === undefined) return false;
@@ -51,7 +51,7 @@ const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
 			close(directory);
 			return result;
 		});
-		// The directory above is gone, too: the name is nowhere if its directory is.
+		// The parent is gone too. The name is absent if its directory is.
 		return found === -ERRNO.ESTALE
 			? isNowhere(generation, place.parent, place.name)
 			: found === -ERRNO.ENOENT;
@@ -62,19 +62,15 @@ const nameLookup = (ctx: Context): FilesystemOps['lookup'] => {
 		if (absent !== undefined) return absent;
 		return guard.read(generation => {
 			const entry = inDirectory(generation, parent, name, pid);
-			// After ESTALE the kernel walks the path again, except before mkdir(2) or symlink(2), which would fail. So the name is said to be free:
-			// the request to make it is answered with ESTALE, too, and after that one the kernel does walk the path again.
+			// After ESTALE the kernel repeats the path walk, except for the lookup before mkdir(2) or symlink(2), which
+			// would fail. So report the name as absent. The create request then gets ESTALE, after which the kernel does
+			// repeat the walk.
 			return entry === -ERRNO.ESTALE && isNowhere(generation, parent, name) ? ctx.nothing() : entry;
 		});
 	};
 };
 
-// Renames directories over empty ones. GlusterFS alone may break the name: a brick refuses the rename when its inode table has another
-// directory under the name than its disk (posix_rename: EEXIST), which a LOOKUP at the wrong moment can cause, while the other bricks
-// rename. Then the name has two gfids, and answers EIO on all nodes for ever. So the empty directory is removed first, and only one
-// directory is renamed at a time in the whole cluster. (ADR-0041)
-
-/** An empty file below the backing's root, hidden like all of the machinery. */
+/** Empty lock file in the internal metadata directory, relative to the backing's root. */
 const LOCK_FILE = '.hekafs/renames';
 const LOCK_PATH = cstring(LOCK_FILE);
 const LOCK_MODE = 0o600;
@@ -83,7 +79,7 @@ const WAIT_MS = 6000;
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 16;
 
-/** Polls for the lock, since a blocking flock(2) could not be given up. @returns 0 or a negative errno */
+/** Polls for the lock, because a blocking flock(2) cannot be cancelled. Returns 0 or a negative errno. */
 const lock = (fd: number): number => {
 	const giveUpAtMs = performance.now() + WAIT_MS;
 	for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
@@ -94,6 +90,12 @@ const lock = (fd: number): number => {
 	}
 };
 
+/**
+ * Works around a GlusterFS defect in renaming a directory over an empty one. A badly timed LOOKUP can leave a brick's
+ * inode table with a different directory than its disk. That brick rejects the rename (posix_rename: EEXIST) while the
+ * others perform it. The name then has two gfids and permanently returns EIO on all nodes.
+ * So the empty directory is removed first, and directory renames are serialized across the cluster (ADR-0041).
+ */
 class DirectoryRenames {
 	readonly #nodes: Nodes;
 	readonly #root: CurrentRoot;
@@ -106,11 +108,12 @@ class DirectoryRenames {
 	}
 
 	/**
-	 * Runs `rename`, which looks up both names itself, while no other client renames a directory.
-	 * @returns its result; -ETIMEDOUT when the lock was not free for 6 s; another negative errno of open(2) or flock(2)
+	 * Runs `rename` under the cluster-wide lock. `rename` must look up both names itself.
+	 * @returns The result of `rename`; -ETIMEDOUT if the lock stayed busy for 6 s; another negative errno from open(2)
+	 *   or flock(2).
 	 */
 	alone<T>(generation: number, rename: () => T): T | number {
-		// A local filesystem has one kernel, which serialises renames of directories.
+		// On a local filesystem the kernel serializes directory renames.
 		if (!this.#root.isFuse) return rename();
 		const fd = this.#nodes.inDirectory(ROOT_NODE, generation, root =>
 			openOrCreate(`/proc/self/fd/${root}/${LOCK_FILE}`, flags =>
@@ -122,7 +125,7 @@ class DirectoryRenames {
 			const had = lock(fd);
 			if (had < 0) return had;
 			const result = this.#guard.isAnswered() ? -ERRNO.EINTR : rename();
-			// Not left to close(2), after which the kernel releases the lock some time later.
+			// Unlock explicitly: after close(2) the kernel releases the lock asynchronously.
 			flock(fd, LOCK.UN);
 			return result;
 		} finally {
@@ -131,9 +134,9 @@ class DirectoryRenames {
 	}
 
 	/**
-	 * Removes the empty directory over which another one is about to be renamed. To be called within `alone`.
-	 * @param same whether both names lead to one directory, which rename(2) leaves as it is
-	 * @returns 0, -ENOTEMPTY, or another negative errno of rmdir(2)
+	 * Removes the empty target directory of a rename. Call within `withLock`.
+	 * @param same Whether both names refer to the same directory, in which case rename(2) does nothing.
+	 * @returns 0, -ENOTEMPTY, or another negative errno from rmdir(2).
 	 */
 	makeRoom(directory: number, name: Buffer, same: boolean): number {
 		return same || !this.#root.isFuse ? 0 : unlinkat(directory, name, AT.REMOVEDIR);
@@ -147,12 +150,12 @@ type NameOperations = Pick<
 
 /** The file at a name that is about to change. */
 interface FileAtName {
-	/** 0: the name is free. */
+	/** 0 if the name does not exist. */
 	readonly ino: bigint;
-	/** 0: the kernel does not know the file. */
+	/** 0 if the file is not in the inode table. */
 	readonly nodeid: number;
 	readonly isDirectory: boolean;
-	/** The file has no other name. */
+	/** Whether this is the file's last link. */
 	readonly last: boolean;
 }
 
@@ -163,9 +166,10 @@ interface Tried {
 }
 
 /**
- * Whether only some servers had done a rename, and GlusterFS has merged the names: then the file has both. rename(2) does nothing for two
- * names of one file, and a later write to the old name would change the file at the new one. (ADR-0060)
- * @param first the files before the first try
+ * Whether a rename completed on only some servers and GlusterFS merged the directories, leaving the file with both
+ * names. rename(2) does nothing for two links to one file, and a later write to the old name would change the renamed
+ * file (ADR-0060).
+ * @param first The files before the first attempt.
  */
 const isHalfDone = (first: Tried, now: Tried): boolean =>
 	now.source.ino !== 0n &&
@@ -176,9 +180,13 @@ const isHalfDone = (first: Tried, now: Tried): boolean =>
 const hasMoved = (before: Tried, now: Tried): boolean =>
 	before.source.ino !== 0n && now.target.ino === before.source.ino;
 
+/** Creates the handlers for LOOKUP and for namespace changes. */
 export const nameOperations = (ctx: Context): NameOperations => {
 	const {guard, nodes, inodes} = ctx;
-	/** The file that a killed process knew under the name. The kernel had looked the name up before it asked for the change. */
+	/**
+	 * Returns the file that a crashed process had recorded under the name. The kernel looked it up before sending the
+	 * request.
+	 */
 	const knownBefore = (parent: number, name: Buffer): FileAtName => {
 		const nodeid = inodes.nodeAt(parent, name);
 		const isDirectory = nodeid !== 0 && inodes.typeOf(nodeid) === S_IFDIR;
@@ -187,7 +195,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	const directoryRenames = new DirectoryRenames(nodes, ctx.root, guard);
 	const lookUp = nameLookup(ctx);
 
-	/** Answers with the file just made. The private mount has cached its attributes from the answer that made it. */
+	/** Builds the entry for a new file. The private mount has cached its attributes from the create reply. */
 	const made = (directory: number, parent: number, name: Buffer): Entry | number => {
 		const result = nodes.nameCached(directory, name, ctx.statx);
 		return result < 0 ? result : ctx.entry(parent, name);
@@ -216,12 +224,12 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			nodes.inDirectory(parent, generation, directory => {
 				if (done.made) return ctx.entryAt(directory, parent, name);
 				if (!done.tried) return NOT_DONE;
-				// Another node may have made what is there. Of several callers that make one name, only one may be told that it succeeded.
+				// Another node may have created the existing file, and only one of several callers may succeed.
 				const found = nodes.nameAnew(directory, parent, name, ctx.statx);
 				return found === 0 ? UNKNOWN : found === -ERRNO.ENOENT ? NOT_DONE : found;
 			});
 		const answer = guard.mutate(run, inspect);
-		// The file is made; only the stat that followed has failed, because a server died. A moment later it succeeds.
+		// The file was created, but the following stat failed because a server died. A retry succeeds shortly.
 		return done.made && isLost(answer)
 			? guard.readPatiently(generation =>
 					nodes.inDirectory(parent, generation, directory => ctx.entryAt(directory, parent, name)),
@@ -230,9 +238,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 	};
 
 	/**
-	 * Describes the file at a name, to update the inode table and to recognise the file later.
-	 * @param found result of the stat that filled `ctx.statx`
-	 * @returns `found` when that answer was lost
+	 * Describes the file in `ctx.statx`, for updating the inode table and recognizing the file later.
+	 * @param found Result of the stat that filled `ctx.statx`. An `isLost` error is returned unchanged.
 	 */
 	const named = (found: number): FileAtName | number => {
 		if (isLost(found)) return found;
@@ -246,13 +253,13 @@ export const nameOperations = (ctx: Context): NameOperations => {
 		};
 	};
 
-	/** Opens the backing's file for handles that were opened from memory: without a name it can't be opened any more. */
+	/** Opens the backing file for handles that were opened from cache, which is impossible once it is unlinked. */
 	const stayOpen = ({nodeid}: FileAtName, generation: number): void => {
 		if (nodeid !== 0)
 			for (const fh of ctx.lateOpens.of(nodeid)) ctx.bindings.withHandle(fh, generation, () => 0);
 	};
 
-	/** @param only removes nothing but one name of several of the file with this inode number */
+	/** @param onlyIno Remove the name only if it is one of several links to this inode number. */
 	const remove = (parent: number, name: Buffer, flags: number, only?: bigint): number => {
 		const checked = checkName(parent, name);
 		if (checked < 0) return checked;
@@ -268,7 +275,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 							: nodes.nameAnew(directory, parent, name, ctx.statx);
 					const victim = named(found);
 					if (typeof victim === 'number') return victim;
-					// Another node may have removed the other name in the same moment.
+					// Another node may have removed the other link concurrently.
 					if (only !== undefined && (victim.ino !== only || victim.last)) return -ERRNO.ENOENT;
 					tried = victim;
 					isOfKilled = false;
@@ -286,9 +293,10 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					if (tried === undefined) return NOT_DONE;
 					const now = named(nodes.nameAnew(directory, parent, name, ctx.statx));
 					if (typeof now === 'number') return now;
-					// A killed process had removed it, and had noted that.
+					// The crashed process had removed the file and recorded that.
 					if (isOfKilled && tried.ino === 0n && now.ino === 0n) return 0;
-					// Gone, but another node may have removed it. Scripts claim things by unlink(2), so it may succeed for one caller only.
+					// If the file is gone, another node may have removed it. Scripts claim work with unlink(2), so only one
+					// caller may succeed.
 					return now.ino !== 0n && now.ino === tried.ino ? NOT_DONE : UNKNOWN;
 				}),
 		);
@@ -301,14 +309,17 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			: undefined;
 		let first = tried;
 		let wasDenied = false;
-		/** Servers that lack the file deny it, also when another one has renamed it. That counts as a lost answer. (ADR-0076) */
+		/**
+		 * Servers that lack the file return ENOENT even if another server has renamed it. Treat that as a lost reply
+		 * (ADR-0076).
+		 */
 		const doubted = (answer: number, {source}: Tried): number => {
 			if (!nodes.mayDeny || source.ino === 0n || (answer !== -ERRNO.ENOENT && answer !== -ERRNO.ESTALE))
 				return answer;
 			wasDenied = true;
 			return -ERRNO.ENOTCONN;
 		};
-		/** Whether a killed process had done the rename, and had noted that; undefined: that can't be told. */
+		/** Whether a crashed process had completed and recorded the rename. Undefined if unknown. */
 		const wasNoted = ({source, target}: Tried): boolean | undefined => {
 			if (!isOfKilled || tried === undefined) return false;
 			if ((flags & RENAME.EXCHANGE) !== 0) return undefined;
@@ -320,14 +331,17 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			nodes.inDirectory(from.parent, generation, fd =>
 				nodes.inDirectory(to.parent, generation, newFd => use(fd, newFd)),
 			);
-		/** For updating the inode table the private mount's cached attributes will do: the kernel has usually just looked the names up. */
+		/**
+		 * Cached attributes are sufficient for updating the inode table, since the kernel has usually just looked up both
+		 * names.
+		 */
 		const nameOf = (directory: number, {parent, name}: Dentry, anew: boolean): FileAtName | number =>
 			named(
 				anew
 					? nodes.nameAnew(directory, parent, name, ctx.statx)
 					: nodes.nameCached(directory, name, ctx.statx, true),
 			);
-		/** @param anew asks the servers: after a lost answer, and where a decision depends on it */
+		/** @param fresh Query the servers. Needed after a lost reply and wherever a decision depends on the result. */
 		const look = (fd: number, newFd: number, anew: boolean): Tried | number => {
 			const source = nameOf(fd, from, anew);
 			const target = typeof source === 'number' ? source : nameOf(newFd, to, anew);
@@ -335,7 +349,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			return typeof target === 'number' ? target : {source, target};
 		};
 		const moved = ({source, target}: Tried, generation: number, fd: number, newFd: number): number => {
-			// rename(2) does nothing for two names of one file: both stay.
+			// rename(2) does nothing for two links to one file.
 			if (source.nodeid === 0 || source.nodeid !== target.nodeid) {
 				if (target.nodeid !== 0) {
 					if ((flags & RENAME.EXCHANGE) !== 0) inodes.moved(target.nodeid, from.parent, from.name);
@@ -352,7 +366,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 				inBoth(generation, (fd, newFd) => {
 					const rename = (before: Tried | number): number => {
 						if (typeof before === 'number') return before;
-						// Since an earlier try was inspected, a heal has completed it, or another node has done the same.
+						// Since the earlier attempt was inspected, a heal has completed it or another node has done the same
+						// rename.
 						if (tried !== undefined && before.source.ino === 0n && hasMoved(tried, before)) {
 							wasDenied = true;
 							return -ERRNO.ENOTCONN;
@@ -371,8 +386,8 @@ export const nameOperations = (ctx: Context): NameOperations => {
 						}
 						if ((flags & RENAME.EXCHANGE) === 0) stayOpen(target, generation);
 						const result = doubted(renameat2(fd, from.name, newFd, to.name, flags), before);
-						// If the answer was lost, some server may have done the rename. A file with more names may rightly have both of
-						// these.
+						// After a lost reply, some server may have done the rename. A file with several links may legitimately
+						// have both names.
 						const isFile = !source.isDirectory && (flags & RENAME.EXCHANGE) === 0;
 						if (isFile && source.last && (result === 0 || isLost(result)))
 							ctx.left.moved(source.ino, from, to);
@@ -392,11 +407,11 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					const noted = wasNoted(now);
 					if (noted !== false) return noted === true ? 0 : UNKNOWN;
 					if (now.source.ino === tried.source.ino) return NOT_DONE;
-					// The ENOENT may have been true: another node has won the same rename, or has taken the file elsewhere.
+					// The ENOENT may have been genuine: another node won the same rename or moved the file elsewhere.
 					if (wasDenied) return hasMoved(tried, now) ? UNKNOWN : NOT_DONE;
 					return hasMoved(tried, now) ? moved(tried, generation, fd, newFd) : UNKNOWN;
 				});
-				// One of the directories is gone. The next try says ESTALE, too, and the kernel walks the paths again.
+				// One of the directories is gone. The retry returns ESTALE too, and the kernel repeats the path walks.
 				return wasDenied && fate === -ERRNO.ESTALE ? NOT_DONE : fate;
 			},
 		);
@@ -410,7 +425,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 			remove(parent, name, 0, entry.statx.readBigUInt64LE(STATX.ino));
 			const again = lookUp(caller, parent, name);
 			if (typeof again === 'number' || again.nodeid === 0 || !ctx.isBack(parent, name)) return again;
-			// The removal has failed, or a heal has undone it. Whoever writes to this name would change the file at its new one.
+			// The removal failed or a heal undid it. A write to this name would change the renamed file.
 			inodes.forget(again.nodeid, 1);
 			return -ERRNO.ENOTCONN;
 		},
@@ -442,13 +457,13 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					nodes.withFile(nodeid, generation, fd => use(fd, directory), true),
 				);
 			const linked = (fd: number, directory: number, generation: number): Entry | number => {
-				// A file made with O_TMPFILE gets its first name.
+				// A file created with O_TMPFILE gets its first name.
 				if (inodes.placeOf(nodeid) === undefined) inodes.moved(nodeid, newParent, newName);
 				ctx.changed(newParent, directory, generation);
 				const result = statDescriptor(fd, ctx.statx);
 				if (result < 0) return result;
 				const ino = ctx.statx.readBigUInt64LE(STATX.ino);
-				// After a link, both names are wanted.
+				// After a link, both names are legitimate.
 				for (const place of [inodes.placeOf(nodeid), {parent: newParent, name: newName}])
 					if (place !== undefined) ctx.left.given(ino, place);
 				return ctx.entry(newParent, newName);
@@ -464,7 +479,7 @@ export const nameOperations = (ctx: Context): NameOperations => {
 					}),
 				generation =>
 					inBoth(generation, (fd, directory) => {
-						// A link that is there by now is another node's.
+						// Without an earlier attempt, an existing link was created by another node.
 						if (!tried) return NOT_DONE;
 						const there = nodes.nameAnew(directory, newParent, newName, ctx.statx);
 						if (there < 0) return there === -ERRNO.ENOENT ? NOT_DONE : there;

@@ -1,6 +1,6 @@
 /**
- * Reports each change on the mount before the client gets its answer. The listeners are the caches of this node (ADR-0040, ADR-0071), the
- * journal, and the copy that serves reads without a quorum.
+ * Reports each change to this node's caches (ADR-0040, ADR-0071), the journal and the mirror before the client gets
+ * its reply.
  */
 import {type ChangedRing, type NameReport} from '../../mirror/dirty-queue.ts';
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
@@ -13,23 +13,26 @@ import {RENAME} from '../../posix/names.ts';
 import {type Freshness} from '../caches/freshness.ts';
 import {type Recorder} from '../recorder.ts';
 
+/** The consumers of change events, and the state that reporting depends on. */
 export interface Listeners {
 	readonly freshness: Pick<Freshness, 'invalidateAfterLock' | 'nameMade'>;
-	/** Called for each name that only one of several clients can make, after `invalidateAfterLock`. */
+	/** Called after `invalidateAfterLock` for each name that was created exclusively. */
 	readonly nameTaken: (parent: number, name: Buffer) => void;
 	readonly recorder: Pick<Recorder, 'pathOf' | 'record' | 'wrote' | 'closed' | 'bringToServers'>;
 	readonly copy: Pick<ChangedRing, 'noteName' | 'noteFile'>;
 	/** Inode number on the servers. */
 	readonly inoOf: (nodeid: number) => bigint;
-	/** Attributes of the file that `unlink` or `rmdir` has just removed; null: nothing was there, or the file has another name. */
+	/**
+	 * Attributes of the file that `unlink` or `rmdir` has just removed. Null if there was none or it has another link.
+	 */
 	readonly stateRemoved: () => FileState | null;
-	/** Whether a server may be away, or has to be healed. */
+	/** Whether a server may be down or in need of healing. */
 	readonly isUnhealed: () => boolean;
-	/** Whether the file, which was just opened, has not changed for a while. */
+	/** Whether the file that was just opened has been unchanged for a while. */
 	readonly hasRested: (nodeid: number) => boolean;
 }
 
-/** The operations, each of which tells the listeners what it has changed. A file without a name (O_TMPFILE) counts when it gets one. */
+/** Stage that reports each change to the listeners. An O_TMPFILE file is reported when it is linked. */
 export const withChanges = (ops: FilesystemOps, listeners: Listeners): FilesystemOps => {
 	const changes = new ChangeNotifier(listeners);
 	return {...ops, ...names(ops, changes), ...contents(ops, changes), ...attributes(ops, changes)};
@@ -68,7 +71,7 @@ const names = (ops: FilesystemOps, changes: ChangeNotifier): Partial<FilesystemO
 		const result = changes.locked(ops.link(caller, nodeid, newParent, newName));
 		changes.record(caller, 'link', errnoOf(result), paths);
 		changes.copyName(result, paths.to, {isMade: true});
-		// Its number of links has changed.
+		// The file's link count has changed.
 		if (paths.path !== null) changes.copyName(result, paths.path, {isMade: true});
 		changes.copyLinked(result, nodeid);
 		return result;
@@ -91,7 +94,7 @@ const contents = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesyst
 		changes.wrote(caller, nodeid, fh, ops.fallocate(caller, nodeid, fh, ...rest)),
 	copyFileRange(caller, from, to, length) {
 		const result = ops.copyFileRange(caller, from, to, length);
-		// The kernel then copies by reading and writing.
+		// The kernel falls back to read and write.
 		return result === -EOPNOTSUPP ? result : changes.wrote(caller, to.nodeid, to.fh, result);
 	},
 	flush(caller, nodeid, fh, owner) {
@@ -119,12 +122,12 @@ const attributes = (ops: FilesystemOps, changes: ChangeNotifier): Partial<Filesy
 });
 
 /**
- * The kernel looks a name up before it makes, removes or renames it. When the servers then give one of these errors, another node has changed
- * something since, and this node's caches are wrong. (ADR-0071)
+ * The kernel looks up a name before creating, removing or renaming it. If the servers then return one of these errors,
+ * another node has made a change since, and this node's caches are stale (ADR-0071).
  */
 const CONTRADICTIONS = new Set<unknown>([-ENOENT, -EEXIST, -ENOTDIR, -EISDIR, -ESTALE]);
 
-/** Tells the listeners of each change that the operations below make. */
+/** Translates the results of operations into calls to the listeners. */
 class ChangeNotifier {
 	readonly #l: Listeners;
 
@@ -132,12 +135,15 @@ class ChangeNotifier {
 		this.#l = listeners;
 	}
 
-	/** This node knows one name of a file. If that is removed, the copy must find the others by the file's number. */
+	/**
+	 * The inode table stores one name per file. If that name is removed, the mirror must find the other links by inode
+	 * number.
+	 */
 	copyLinked(result: unknown, nodeid: number): void {
 		if (isDone(result)) this.#l.copy.noteFile(this.#l.inoOf(nodeid), null);
 	}
 
-	/** @param isExclusive only one of several clients can make the name */
+	/** @param isExclusive Whether only one of several clients can create the name. */
 	made<T>(
 		caller: Caller,
 		operation: Operation,
@@ -159,15 +165,18 @@ class ChangeNotifier {
 		return result;
 	}
 
-	/** The client has a lock, or has done what scripts use as one: the previous holder may have changed any file. */
+	/**
+	 * The client has acquired a lock, or done something that scripts use as one. The previous holder may have changed
+	 * any file.
+	 */
 	locked<T>(result: T): T {
 		if (isDone(result)) this.#l.freshness.invalidateAfterLock();
 		return this.answered(result);
 	}
 
 	/**
-	 * The journal keeps the attributes of a removed file, since nobody can ask for them later: if GlusterFS brings the file back, it is
-	 * recognised by its inode number, and a directory gets its mode again.
+	 * The journal stores the attributes of a removed file, which cannot be read later. If GlusterFS resurrects the file,
+	 * the inode number identifies it, and a directory gets its mode back.
 	 */
 	removed(
 		caller: Caller,
@@ -188,23 +197,26 @@ class ChangeNotifier {
 		return this.#l.recorder.pathOf({nodeid, name});
 	}
 
-	/** The client will look again, and must see what the servers have just said. */
+	/** The client's next lookup must be consistent with the error that the servers have just returned. */
 	answered<T>(result: T): T {
 		if (CONTRADICTIONS.has(result)) this.#l.freshness.invalidateAfterLock();
 		return result;
 	}
 
-	/** After EIO the change may have been made, so the names may be other than this node remembers. */
+	/** After EIO the change may have happened, so cached dentries may be wrong. */
 	invalidateIfUnknown(result: number): void {
 		if (result === -ERRNO.EIO) this.#l.freshness.invalidateAfterLock();
 	}
 
-	/** An operation that failed may have taken effect in part; the copy's next full comparison finds that. */
+	/** A failed operation may have had a partial effect, which the mirror's next full scan picks up. */
 	copyName(result: unknown, path: Buffer | null, change?: NameReport): void {
 		if (isDone(result)) this.#l.copy.noteName(path, change);
 	}
 
-	/** To be called after a name was removed. Returned names of lock files are left alone (src/journal/rename-tracking.ts). */
+	/**
+	 * Call after removing a name. Lock files are exempt because their resurrection is not repaired
+	 * (src/journal/rename-tracking.ts).
+	 */
 	gone(result: number, paths: {readonly path: Buffer | null; readonly to: Buffer | null}): void {
 		if (result >= 0 && this.#l.isUnhealed() && !isOfLocks(paths)) this.#l.recorder.bringToServers();
 	}
@@ -231,7 +243,10 @@ class ChangeNotifier {
 		this.#l.recorder.record(...record);
 	}
 
-	/** The copy must have what this client is about to read: with another node's change of a moment ago it may not have caught up. (P5) */
+	/**
+	 * The mirror must have what this client is about to read, and may not have caught up with a recent remote change
+	 * (P5).
+	 */
 	opened(result: unknown, nodeid: number, isTruncated: boolean): void {
 		if (isTruncated || !this.#l.hasRested(nodeid)) this.copyFile(result, nodeid);
 	}
@@ -247,10 +262,10 @@ class ChangeNotifier {
 
 const isDone = (result: unknown): boolean => typeof result !== 'number' || result >= 0;
 
-/** A negative errno; 0 for a success. */
+/** Returns the negative errno, or 0 on success. */
 const errnoOf = (result: unknown): number => (typeof result === 'number' && result < 0 ? result : 0);
 
-/** The journal's word for a SETATTR that sets several attributes: that of the first one here. */
+/** Chooses the journal operation for a SETATTR. If it sets several attributes, the first match wins. */
 const settingOf = ({size, uid, gid, mode, atime, mtime}: SetAttr): Operation => {
 	if (size !== undefined) return 'truncate';
 	if (uid !== undefined || gid !== undefined) return 'chown';

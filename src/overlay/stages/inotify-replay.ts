@@ -1,6 +1,7 @@
 /**
- * Answers the process that repeats other nodes' changes through the mount, so that the kernel tells this node's watchers of them
- * (ADR-0078). Its lookups get true answers, since the kernel caches them for all users. Its changes reach no file.
+ * Serves the replay process, which repeats remote changes on this mount so that the kernel raises inotify events
+ * (ADR-0078). Its lookups get real results, because the kernel caches them for all users. Its changes never reach a
+ * file.
  */
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 import {
@@ -28,7 +29,7 @@ const IS_DIRECTORY = 2;
 const INO_LOW = 3;
 const INO_HIGH = 4;
 const FROM = 5;
-/** The node that `place` has found. */
+/** Node ID found by the last `place` command. */
 const SOURCE = 6;
 const GHOSTS = 7;
 const WORDS = 8;
@@ -36,16 +37,20 @@ const WORDS = 8;
 const NOBODY = -1;
 
 /**
- * Ghosts stand for what is not there (any more), while the kernel is told about it. Their node numbers lie above all that the inode table
- * gives; the lowest two bits are the type.
+ * Placeholder inodes stand in for missing files while an event is replayed. Their node IDs lie above the inode table's
+ * range, and the lowest two bits encode the file type.
  */
 const FIRST_GHOST = 1 << 30;
 const GHOST_TYPES = [S_IFREG, S_IFDIR, S_IFLNK] as const;
 const isGhost = (nodeid: number): boolean => nodeid >= FIRST_GHOST;
 
-/** The handle of ghosts, and of whatever that process opens for writing: of slot 0, which the handle table never gives. */
+/**
+ * Handle for placeholders and for files that the replay process opens for writing. It maps to slot 0, which the handle
+ * table never uses.
+ */
 const ECHO_HANDLE = HANDLES_MAX;
 
+/** Allocates the shared state of the replay stage. */
 export const createEchoCells = (): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(WORDS * Int32Array.BYTES_PER_ELEMENT);
 	new Int32Array(buffer)[PID] = NOBODY;
@@ -53,9 +58,9 @@ export const createEchoCells = (): SharedArrayBuffer => {
 };
 
 /**
- * From now on this process repeats changes.
- * @param buffer of `createEchoCells`
- * @returns to be called when the process has ended
+ * Registers the PID of the replay process.
+ * @param buffer From `createReplayBuffer`.
+ * @returns A function to call when the process has exited.
  */
 export const admitEcho = (buffer: SharedArrayBuffer, pid: number): (() => void) => {
 	const cells = new Int32Array(buffer);
@@ -63,29 +68,33 @@ export const admitEcho = (buffer: SharedArrayBuffer, pid: number): (() => void) 
 	return () => void Atomics.compareExchange(cells, PID, pid, NOBODY);
 };
 
-/** Which process repeats changes. @param buffer of `createEchoCells` */
+/** Returns the PID of the registered replay process, if any. */
 export const echoIn = (buffer: SharedArrayBuffer): number | undefined => {
 	const pid = new Int32Array(buffer)[PID]!;
 	return pid === NOBODY ? undefined : pid;
 };
 
-/** Whether that thread is the echo's, and looks up the new name of a renamed file. It holds the directory's lock then, and must not wait. */
+/**
+ * Whether the thread is the replay process looking up the new name of a renamed file. It then holds the directory's
+ * lock and must not wait.
+ */
 export const isEchoingRename = (buffer: SharedArrayBuffer, thread: number): boolean => {
 	const cells = new Int32Array(buffer);
 	return Atomics.load(cells, PID) === thread && ECHO_KINDS[cells[KIND]!] === 'place';
 };
 
+/** Dependencies of `withReplay`. */
 export interface EchoParts {
-	/** Of `createEchoCells`. */
+	/** From `createReplayBuffer`. */
 	readonly cells: SharedArrayBuffer;
 	readonly inodes: InodeTable;
-	/** Inode number of the backing. */
+	/** Maps a node ID to the inode number in the backing. */
 	readonly inoOf: (nodeid: number) => bigint;
 	readonly freshness: Pick<Freshness, 'invalidateAfterLock'>;
 	readonly told: Pick<CachedAttributes, 'get'>;
 }
 
-/** Nothing is there, or nothing any more. */
+/** Whether a reply says that the file does not exist. */
 const isAbsent = (answer: Entry | AttrReply | number): boolean =>
 	typeof answer === 'number'
 		? answer === -ERRNO.ENOENT || answer === -ERRNO.ESTALE
@@ -117,12 +126,15 @@ class EchoAnswers {
 		if (kind !== 'move') return this.#seen(caller, parent, name, kind);
 		if (echoNameHash(this.#parts.inoOf(parent), name) >>> 0 === this.#cells[FROM]! >>> 0)
 			return this.#known(caller, this.#cells[SOURCE]!);
-		// The file that the renamed one has replaced. Its watchers are told of its end.
+		// The file that the rename replaced. Returning it makes the kernel notify its watchers of the deletion.
 		const replaced = this.#parts.inodes.lastNamed(parent, name, this.#cells[SOURCE]);
 		return replaced === 0 || this.#isDirectory(replaced) ? -ERRNO.ENOENT : this.#known(caller, replaced);
 	}
 
-	/** As it is; what is gone is the same that it was, as far as this node knows, so that changes that came before its end can be told. */
+	/**
+	 * Does a real lookup. A name that no longer exists keeps its last known type, so that events from before its removal
+	 * can be replayed.
+	 */
 	#seen(caller: Caller, parent: number, name: Buffer, kind: EchoKind | undefined): Entry | number {
 		const found = this.#ops.lookup(caller, parent, name);
 		if (kind === 'place') {
@@ -140,14 +152,17 @@ class EchoAnswers {
 		return isAbsent(found) ? this.#last(nodeid) : found;
 	}
 
-	/** An entry that nobody else relies on: whoever looks for the name asks anew. */
+	/** Creates an entry for a new placeholder. It is not cached, so other clients look up the name again. */
 	ghost(type: (typeof GHOST_TYPES)[number]): Entry {
 		const count = Atomics.add(this.#cells, GHOSTS, 1);
 		const nodeid = FIRST_GHOST + ((count << 2) & (FIRST_GHOST - 1)) + GHOST_TYPES.indexOf(type);
 		return {...this.#made(type, BigInt(nodeid)), nodeid, generation: 0, entryTimeoutMs: 0};
 	}
 
-	/** @returns an error, so that nothing is kept of the name: with this one its sender knows that he was heard */
+	/**
+	 * Stores a command that the replay process has encoded in a looked-up name.
+	 * @returns -EALREADY as the acknowledgement; the kernel caches no dentry for an error.
+	 */
 	#hear({kind, isDirectory, ino, from}: EchoWord): number {
 		const cells = this.#cells;
 		const number = BigInt(`0x${ino}`);
@@ -156,7 +171,7 @@ class EchoAnswers {
 		cells[INO_LOW] = Number(BigInt.asIntN(32, number));
 		cells[INO_HIGH] = Number(BigInt.asIntN(32, number >> 32n));
 		cells[FROM] = from | 0;
-		// Never an event before the content: who is told reads what is there now, as who gets a lock does.
+		// An event must never precede the content. Like a new lock holder, a notified watcher must read current data.
 		if (kind === 'fresh') this.#parts.freshness.invalidateAfterLock();
 		return -ERRNO.EALREADY;
 	}
@@ -167,7 +182,7 @@ class EchoAnswers {
 		return this.#known(caller, ino === 0n ? 0 : this.#parts.inodes.findNumber(ino));
 	}
 
-	/** The file itself, for those who watch it, if the kernel knows it; else a ghost. */
+	/** Returns the real inode if the kernel has it, so that its watchers are notified, and otherwise a placeholder. */
 	#known(caller: Caller, nodeid: number): Entry | number {
 		const {inodes} = this.#parts;
 		if (nodeid === 0 || !inodes.referenceAgain(nodeid))
@@ -186,15 +201,15 @@ class EchoAnswers {
 	}
 
 	/**
-	 * The attributes of a removed file. A process that has it open reads on from the kernel's pages (ADR-0045), which the kernel drops when
-	 * size or time stamps change.
+	 * Returns the last known attributes of a removed file. A process that has it open keeps reading from the page cache
+	 * (ADR-0045), which the kernel would drop if the size or timestamps changed.
 	 */
 	#last(nodeid: number): Attributes & {readonly attrTimeoutMs: number} {
 		const {inodes, told, inoOf} = this.#parts;
 		const statx = this.#statx;
 		if (told.get(nodeid, inodes.reuseOf(nodeid), statx) === undefined)
 			return this.#made(inodes.typeOf(nodeid), inoOf(nodeid));
-		// The kernel counts the name that goes now, and tells of the file's end at 0.
+		// The kernel decrements this for the removed name, and reports the file's deletion when it reaches 0.
 		statx.writeUInt32LE(1, STATX.nlink);
 		return {statx, attrTimeoutMs: 0};
 	}
@@ -208,12 +223,16 @@ class EchoAnswers {
 	}
 }
 
-/** fanotify opens the file of an event for whoever watches, who may do anything to it. A ghost is an empty file. */
+/**
+ * fanotify opens an event's file for the watcher, which may call anything on it. A placeholder only acts as an empty
+ * file.
+ */
 const butGhosts =
 	<A extends readonly unknown[], T>(operation: (caller: Caller, nodeid: number, ...rest: A) => T) =>
 	(caller: Caller, nodeid: number, ...rest: A): T | number =>
 		isGhost(nodeid) ? -ERRNO.ESTALE : operation(caller, nodeid, ...rest);
 
+/** Stage that intercepts the requests of the replay process and all requests on placeholder inodes. */
 export const withEcho = (ops: FilesystemOps, parts: EchoParts): FilesystemOps => {
 	const echo = new EchoAnswers(ops, parts);
 	return {

@@ -1,4 +1,4 @@
-/** Serves lookups, reads and listings from the copy. Changes never get here: the guard refuses them. */
+/** Serves lookups, reads and listings from the mirror. Mutations never get here, because the guard refuses them. */
 import {inoOf, sizeOf, typeOf} from '../../mirror/record.ts';
 import {
 	type DirSink,
@@ -29,12 +29,12 @@ const SEEK_DATA = 3;
 const SEEK_HOLE = 4;
 const BLOCK_BYTES = 4096;
 const DOTS = ['.', '..'].map(name => Buffer.from(name));
-/** As libfuse has it. glibc leaves out an entry with the number 0. */
+/** Same value as in libfuse. glibc skips entries with inode number 0. */
 const UNKNOWN_INO = 0xffff_ffffn;
-/** PATH_MAX / 2: no path is deeper. An outdated table may contain a loop of directories, which ends here. */
+/** PATH_MAX / 2, the maximum path depth. Also ends the walk if a stale table contains a directory cycle. */
 const DEPTH_MAX = 2048;
 
-/** Operations that the copy answers. */
+/** The operations that the mirror can serve. */
 export type CopyOperations = Pick<
 	FilesystemOps,
 	| 'lookup'
@@ -54,14 +54,14 @@ export type CopyOperations = Pick<
 	| 'setlk'
 >;
 
+/** Creates the read-only handlers that are backed by the mirror. */
 export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => {
 	const {handles, held, bindings, root} = ctx;
 	const names = new ListedNames(handles);
 
 	/**
-	 * As on a mount, a file that has left its name is looked for among the other names of its directory. It counts only if it has changed
-	 * since the kernel got the name, as by a later rename. Otherwise the copy has it from before it got that name, when it may have been a
-	 * temporary file, still being written.
+	 * As on a mount, searches the directory for a renamed file. A match counts only if its ctime is later than the
+	 * kernel's entry, as after a rename. An older match predates the name and may be a half-written temporary file.
 	 */
 	const openIn = (directory: CopiedFile, nodeid: number, {name}: Dentry): CopiedFile | number => {
 		const ino = ctx.inoOf(nodeid);
@@ -87,10 +87,10 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	};
 
 	/**
-	 * Runs `use` with the node's file in the copy, and its attributes in `ctx.statx`. No handle keeps the descriptor: a handle's own stays on
-	 * the mount, with its locks.
-	 * @returns -ESTALE when the copy lacks the file, upon which the kernel looks a path up again; -EIO when there is no copy, or the disk has
-	 * damaged the file
+	 * Runs `use` with the inode's file in the mirror and its attributes in `ctx.statx`. The descriptor is not stored in
+	 * a handle, because a handle's descriptor stays on the mount with its locks.
+	 * @returns -ESTALE if the mirror lacks the file (the kernel then repeats the path walk); -EIO if there is no mirror
+	 *   or the file is corrupt.
 	 */
 	const withNode = <T>(nodeid: number, use: (file: CopiedFile) => T): T | number => {
 		const file = openNode(nodeid);
@@ -120,8 +120,8 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	};
 
 	/**
-	 * Answers the lookup of a name that the copy lacks. A program that has just made a file, and now renames it, must not hear that there is
-	 * none: it waits for the mount, and is refused, as its change would be.
+	 * Handles the lookup of a name that the mirror lacks. A client that has just created a file and now renames it must
+	 * not get ENOENT. It waits for the mount and then gets EROFS, as the rename would.
 	 */
 	const absent = (parent: number, name: Buffer): number => {
 		const path = pathOf(ctx.inodes, {nodeid: parent, name});
@@ -130,14 +130,14 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 		return -ERRNO.EROFS;
 	};
 
-	/** Adds the names from that position on to the answer. */
+	/** Adds the entries from the given offset to the reply. */
 	const list = (directory: CopiedFile, nodeid: number, from: bigint, sink: DirSink, plus: boolean): number =>
 		view.list(directory, from, (name, next) => {
 			const key = keyOf(name);
 			if (names.has(key)) return true;
 			const isDots = DOTS.some(dots => dots.equals(name));
 			const record = isDots ? directory : view.recordAt(directory, name);
-			// A damaged file is listed all the same; its lookup fails.
+			// A corrupt file is still listed, but its lookup fails.
 			const statx = typeof record === 'number' ? undefined : record.statx;
 			const entry = plus && !isDots && statx !== undefined ? entryOf(statx, nodeid, name) : undefined;
 			const given = typeof entry === 'number' ? undefined : entry;
@@ -151,14 +151,14 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 			return true;
 		});
 
-	/** @returns 0 for a handle that was opened for reading, else -EIO: the copy can't sync earlier writes */
+	/** Returns 0 for a read-only handle and -EIO otherwise, because earlier writes cannot be synced. */
 	const sync = (fh: number): number => {
 		const handle = handles.pin(fh);
 		if (handle === undefined) return -EBADF;
 		return bindings.release(handle, () => ((handle.flags & O.ACCMODE) === O.RDONLY ? 0 : -EIO));
 	};
 
-	/** Releases locks on the mount on which they were taken. @returns -EBADFD if they were lost */
+	/** Releases locks on the mount where they were acquired. Returns -EBADFD if they were lost. */
 	const unlock = (handle: Handle, lock: LockRequest): number => {
 		const {fh, fd} = handle;
 		const isLost = held.isLost(fh);
@@ -185,7 +185,7 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 				if (record === -ENOENT) return absent(parent, name);
 				if (typeof record === 'number') return record;
 				ctx.statx.fill(0).set(record.statx);
-				// A writer may wait at the gate, and then opens the file that it was given here.
+				// A writer may wait at the gate and later open the inode returned here, so hide resurrected names.
 				return ctx.isBack(parent, name) ? -ENOENT : ctx.entry(parent, name);
 			}),
 
@@ -240,7 +240,7 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 					if (from === undefined) return -ESTALE;
 					const result = list(directory, nodeid, from, sink, plus);
 					names.keep(fh);
-					// After an error the kernel asks for the rest.
+					// Return the entries so far. The kernel requests the rest and gets the error then.
 					return names.hasGiven ? 0 : result;
 				}),
 			);
@@ -267,9 +267,9 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 
 		getlk: () => -ENOLCK,
 
-		// No new locks: other nodes would not know them.
+		// No new locks are granted, because other nodes would not see them.
 		setlk(_caller, nodeid, lock) {
-			// As writers do, whoever wants a lock waits until it is clear whether the mount comes back.
+			// Like a write, a lock request waits until it is clear whether the mount comes back.
 			if (lock.type !== F.UNLCK) return ctx.guard.awaitSwitch() ? -ENOLCK : -EAGAIN;
 			const handle = lock.flock ? handles.pin(lock.fh) : handles.pinLockOf(nodeid, lock.owner);
 			if (handle === undefined) return 0;
@@ -282,14 +282,15 @@ export const copyOperations = (ctx: Context, view: CopyView): CopyOperations => 
 	};
 };
 
-// Sends readings to the copy while it is current, and there again when it becomes current during one.
-
 /* oxlint-disable typescript/unbound-method -- operations are plain functions in objects: none uses `this` */
 
-/** How often a request follows a switch; each takes seconds. */
+/** Number of switches that one request follows. Each takes seconds. */
 const TRIES = 4;
 
-/** The mount's operations, with the copy's in their place while it serves. */
+/**
+ * Stage that sends reads to the mirror while it is current, and retries a read on the other side if a switch
+ * interrupts it.
+ */
 export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: CurrentRoot): FilesystemOps => {
 	const choose = <A extends readonly unknown[], T>(
 		fromMount: (...args: A) => T,
@@ -300,7 +301,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 				const serving = root.generation;
 				if (copyOf(serving) !== 0) {
 					const result = fromCopy(...args);
-					// The mount has come back meanwhile, and the copy could not go on.
+					// The mirror failed, but the mount has come back meanwhile.
 					if (typeof result === 'number' && result < 0 && root.generation !== serving) continue;
 					return result;
 				}
@@ -313,7 +314,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 	return {
 		...mount,
 		lookup: choose(mount.lookup, copy.lookup),
-		// The root's attributes are in memory whatever serves. (P5)
+		// The root's attributes always come from memory (P5).
 		getattr: choose(mount.getattr, (caller, nodeid, fh) =>
 			nodeid === ROOT_NODE ? mount.getattr(caller, nodeid, fh) : copy.getattr(caller, nodeid, fh),
 		),
@@ -326,7 +327,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 		),
 		read: choose(mount.read, copy.read),
 		lseek: choose(mount.lseek, copy.lseek),
-		// Ends locks, whether the mount or the copy serves. Earlier writes have reached the servers or have failed already.
+		// Always goes to the mount, to release locks. Earlier writes have already reached the servers or failed.
 		flush(...args) {
 			const result = mount.flush(...args);
 			return result === COPY_SERVES ? 0 : result;
@@ -340,7 +341,7 @@ export const withCopy = (mount: FilesystemOps, copy: CopyOperations, root: Curre
 		getlk: choose(mount.getlk, copy.getlk),
 		setlk: choose((caller, nodeid, lock) => {
 			const result = mount.setlk(caller, nodeid, lock);
-			// A lock that is released while the servers are away must not be taken again when they return.
+			// A lock that is released while the servers are down must not be reclaimed when they return.
 			return lock.type === F.UNLCK && isLost(result) ? copy.setlk(caller, nodeid, lock) : result;
 		}, copy.setlk),
 	};

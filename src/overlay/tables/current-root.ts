@@ -1,64 +1,76 @@
-/** The current generation and the last known attributes of its root, shared by all threads (P5: answered from memory). */
+/**
+ * The current generation and the cached attributes of its root, shared by all threads so that the root is served from
+ * memory (P5).
+ */
 import {STATX, STATX_SIZE} from '../../posix/statx.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {S_IFDIR} from './identity.ts';
 import {SharedLock} from './shared-lock.ts';
 
-// Generations that stand for this node's verified copy (src/mirror/) instead of a mount; no descriptor belongs to them.
+// This bit marks generations that stand for the mirror (src/mirror/) instead of a mount. No descriptor belongs to
+// them.
 
 const COPY_BIT = 1 << 30;
 
-/** @param serial counts the times that the copy has served */
+/**
+ * Returns the generation number for a switch to the mirror.
+ * @param serial Counts the switches to the mirror, from 1.
+ */
 export const copyGeneration = (serial: number): number => COPY_BIT | serial;
 
-/** @returns the serial of `copyGeneration`; 0: the generation is a mount, or none */
+/** Returns the serial of a mirror generation, or 0 for a mount or no backing. */
 export const copyOf = (generation: number): number =>
 	(generation & COPY_BIT) === 0 ? 0 : generation & ~COPY_BIT;
 
-/** The result of an operation on the mount when the copy has become current meanwhile. Used in this folder only; not an errno. */
+/** Result of an operation on the mount if the mirror has become current. Internal to the overlay; not an errno. */
 export const COPY_SERVES = -4000;
 
 const LOCK = 0;
 const GENERATION = 1;
 const REFRESHED_AT = 2;
-/** Counts the requests to the root thread, which sleeps on this word. */
+/** Counts requests to the root thread, which waits on this field. */
 const REQUESTS = 3;
-/** Counts the root thread's answers; the threads that asked sleep on this word. */
+/** Counts the root thread's replies. Requesters wait on this field. */
 const ANSWERS = 4;
-/** 1 from a request to its answer. */
+/** 1 while a refresh is pending. */
 const PENDING = 5;
 /** 1 when the mount itself is a FUSE filesystem. */
 const IS_FUSE = 6;
-/** While a copy is current: the generation of the mount that the copy replaces, 0 when there is none. */
+/** While the mirror is current: the generation of the mount that it replaces, or 0. */
 const COVERED = 7;
-/** Time of the last successful change through a mount that a copy had replaced; the next word is 1 if there was one. */
+/**
+ * Time of the last successful change through a mount that the mirror had replaced. The next field is 1 if there was
+ * one.
+ */
 const ANSWERED_AT = 8;
 const HAS_ANSWERED = 9;
-/** When the mount began to answer EIO, and when it last did. */
+/** First and last time of the current series of EIO results. */
 const UNREADABLE_SINCE = 10;
 const UNREADABLE_AT = 11;
 /** The generation in which new locks are granted (grace-period.ts). */
 const LOCKS_IN = 12;
-/** The first generation whose locks the current one can take over although its servers don't know them. */
+/** First generation whose locks can move to the current one even though its servers do not hold them. */
 const HELD_FROM = 13;
-/** Process id of the GlusterFS client behind the mount in use, 0: there is none; the generation of that mount. */
+/** PID of the GlusterFS client of the mount in use (0 if none), and that mount's generation. */
 const CLIENT = 14;
 const MOUNT = 15;
 const HEADER_BYTES = 64;
 
-/** Older attributes are looked up again on request. */
+/** Older attributes are refreshed on demand. */
 const FRESH_MS = 1000;
-/** After this long without EIO the next one begins a new series. */
+/** An EIO after a gap this long starts a new series. */
 const UNREADABLE_NEWS_MS = 60_000;
 /** How long a GETATTR of the root waits for the root thread. Short, since the stat of a sentinel may need that GETATTR. */
 const REFRESH_WAIT_MS = 3;
 
+/** Allocates the shared memory for `CurrentRoot`. */
 export const createRootCells = (): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(HEADER_BYTES + 2 * STATX_SIZE);
 	new Int32Array(buffer)[UNREADABLE_AT] = steadyMs() - 2 * UNREADABLE_NEWS_MS;
 	return buffer;
 };
 
+/** One thread's view of which mount or mirror is current. Also carries wake-ups between workers and root threads. */
 export class CurrentRoot {
 	readonly #cells: Int32Array;
 	readonly #attributes: Uint8Array;
@@ -74,40 +86,43 @@ export class CurrentRoot {
 		this.#lock = new SharedLock(this.#cells, LOCK);
 	}
 
-	/** 0: there is no backing. */
+	/** The current generation, or 0 if there is no backing. */
 	get generation(): number {
 		return Atomics.load(this.#cells, GENERATION);
 	}
 
-	/** That of the mount in use, also while a copy replaces it; 0: there is none. */
+	/** Generation of the mount in use, even while the mirror replaces it, or 0. */
 	get mountGeneration(): number {
 		return Atomics.load(this.#cells, MOUNT);
 	}
 
-	/** Whether the mount in use is itself a FUSE filesystem (as a rule GlusterFS), also while a copy replaces it. */
+	/** Whether the mount in use is itself a FUSE filesystem (normally GlusterFS), even while the mirror replaces it. */
 	get isFuse(): boolean {
 		return Atomics.load(this.#cells, IS_FUSE) === 1;
 	}
 
 	/**
-	 * Process id of the GlusterFS client behind that generation's mount, also while a copy replaces it.
-	 * @returns 0: there is none; undefined: another generation's mount is in use
+	 * Returns the PID of the generation's GlusterFS client, even while the mirror replaces the mount.
+	 * @returns 0 if the backing has no client; undefined if another generation's mount is in use.
 	 */
 	clientOf(generation: number): number | undefined {
 		const cells = this.#cells;
 		return this.#lock.run(() => (cells[MOUNT] === generation ? cells[CLIENT] : undefined));
 	}
 
-	/** Grants new locks in that generation from now on. */
+	/** Ends the lock grace period for the generation. */
 	allowLocks(generation: number): void {
 		this.#lock.run(() => {
-			// The thread of an earlier generation may come late.
+			// The root thread of an older generation may call late.
 			if (this.#cells[LOCKS_IN]! < generation) Atomics.store(this.#cells, LOCKS_IN, generation);
 		});
 		Atomics.notify(this.#cells, LOCKS_IN);
 	}
 
-	/** Sleeps until new locks are granted in that generation, for `forMs` at most. @returns whether they are */
+	/**
+	 * Blocks until the generation grants new locks, for at most `timeoutMs`.
+	 * @returns False on timeout or if a newer generation has taken over.
+	 */
 	awaitLocks(generation: number, forMs: number): boolean {
 		const endMs = performance.now() + forMs;
 		for (;;) {
@@ -118,17 +133,16 @@ export class CurrentRoot {
 		}
 	}
 
-	/** Whether no other client can have had the locks of that generation before the server set changed. */
+	/** Whether no other client can have held the generation's locks before the server set changed. */
 	wereHeld(generation: number): boolean {
 		return generation >= Atomics.load(this.#cells, HELD_FROM);
 	}
 
 	/**
 	 * Makes a mount's generation current.
-	 * @param attributes of its root
-	 * @param isFuse as the property
-	 * @param heldFrom as in `Overlay.switchTo`
-	 * @param client as `clientOf`
+	 * @param attributes `struct statx` of its root.
+	 * @param options.heldFrom See `Overlay.switchTo`.
+	 * @param options.client PID of the GlusterFS client, or 0.
 	 */
 	attach(
 		generation: number,
@@ -149,7 +163,11 @@ export class CurrentRoot {
 		this.answered();
 	}
 
-	/** Makes a copy current in place of the mount, or of another copy. @param attributes of the copy's root */
+	/**
+	 * Makes the mirror current, remembering the mount that it replaces.
+	 * @param mirror From `mirrorGeneration`.
+	 * @param attributes `struct statx` of the mirror's root.
+	 */
 	cover(copy: number, attributes: Uint8Array): void {
 		this.#lock.run(() => {
 			if (copyOf(this.generation) === 0) {
@@ -163,9 +181,9 @@ export class CurrentRoot {
 	}
 
 	/**
-	 * Makes that mount current again if a copy replaces it. To be called by any thread after a change through the mount, before the change is
-	 * acknowledged: the copy lacks it.
-	 * @param hasChanged false: without a change, since reads return to the mount
+	 * Makes the given mount generation current again if the mirror has replaced it. Every thread must call this before
+	 * acknowledging a change through the mount, because the mirror lacks that change.
+	 * @param hasChanged False if reads return to the mount without a change.
 	 */
 	uncover(mount: number, hasChanged = true): void {
 		if (this.generation === mount) return;
@@ -180,19 +198,19 @@ export class CurrentRoot {
 			}
 			Atomics.store(this.#cells, GENERATION, mount);
 		});
-		// The mount's root thread answers nobody while the copy serves.
+		// The root thread does not reply while the mirror is current, so clear any pending request.
 		this.answered();
 	}
 
-	/** How many ms ago a change last made a mount current again; undefined: never. */
+	/** Time since a change last made a mount current again. Undefined if that never happened. */
 	get uncoveredMsAgo(): number | undefined {
 		if (Atomics.load(this.#cells, HAS_ANSWERED) === 0) return undefined;
 		return msSince(Atomics.load(this.#cells, ANSWERED_AT));
 	}
 
 	/**
-	 * To be called when the mount has answered EIO, as GlusterFS does for a file in split brain.
-	 * @returns for how many ms the mount has been answering EIO, whatever the file
+	 * Records an EIO from the mount, which GlusterFS returns for a file in split brain.
+	 * @returns How long the mount has been returning EIO for any file, in ms.
 	 */
 	unreadable(): number {
 		const nowMs = steadyMs();
@@ -202,7 +220,7 @@ export class CurrentRoot {
 		return msSince(Atomics.load(this.#cells, UNREADABLE_SINCE), nowMs);
 	}
 
-	/** Leaves the overlay without a backing. The root then has the attributes of an empty directory of user root that nobody may write. */
+	/** Removes the backing. The root then appears as an empty read-only directory owned by root. */
 	detach(): void {
 		const none = Buffer.alloc(STATX_SIZE);
 		none.writeUInt16LE(S_IFDIR | 0o555, STATX.mode);
@@ -213,12 +231,12 @@ export class CurrentRoot {
 	}
 
 	/**
-	 * Whether a file with these attributes lies on another filesystem, mounted somewhere below the root. Inode numbers are unique on one
-	 * filesystem only, and the next generation would lack that mount.
+	 * Whether a file with these attributes is on another filesystem mounted below the root. Inode numbers are unique
+	 * only within one filesystem, and the next generation would lack that mount.
 	 */
 	isForeign(attributes: Buffer): boolean {
 		const here = this.#device;
-		// The copy has no device number. This answer belongs to a request that began on the mount.
+		// The mirror has no device number. These attributes belong to a request that began on the mount.
 		if (copyOf(this.generation) !== 0) return false;
 		return (
 			attributes.readUInt32LE(STATX.devMajor) !== here.getUint32(STATX.devMajor, true) ||
@@ -240,6 +258,7 @@ export class CurrentRoot {
 		return this.#lock.run(() => this.#device.getBigUint64(STATX.ino, true));
 	}
 
+	/** Copies the root's cached `struct statx` into `into`. */
 	read(into: Uint8Array): void {
 		this.#lock.run(() => into.set(this.#attributes));
 	}
@@ -249,7 +268,10 @@ export class CurrentRoot {
 		return msSince(Atomics.load(this.#cells, REFRESHED_AT)) > FRESH_MS;
 	}
 
-	/** Asks the root thread for fresh attributes, and waits for REFRESH_WAIT_MS at most; not at all while it owes an earlier answer. */
+	/**
+	 * Requests fresh attributes from the root thread if they are stale, and waits up to REFRESH_WAIT_MS. Does not wait
+	 * if a refresh is already pending.
+	 */
 	refresh(): void {
 		if (this.generation === 0 || copyOf(this.generation) !== 0 || !this.stale) return;
 		const answers = Atomics.load(this.#cells, ANSWERS);
@@ -258,24 +280,28 @@ export class CurrentRoot {
 		Atomics.wait(this.#cells, ANSWERS, answers, REFRESH_WAIT_MS);
 	}
 
-	/** Root thread: sleeps until the next request, for `forMs` at most. @param seen `requests`, or the result of the previous call */
+	/**
+	 * Blocks the root thread until the next request, for at most `timeoutMs`.
+	 * @param lastCount The value of `requests`, or the result of the previous call.
+	 */
 	awaitRequest(seen: number, forMs: number): number {
 		Atomics.wait(this.#cells, REQUESTS, seen, forMs);
 		return Atomics.load(this.#cells, REQUESTS);
 	}
 
+	/** The request counter, for `awaitRequest`. */
 	get requests(): number {
 		return Atomics.load(this.#cells, REQUESTS);
 	}
 
-	/** Root thread: answers the request. */
+	/** Completes the pending refresh and wakes its requesters. */
 	answered(): void {
 		Atomics.store(this.#cells, PENDING, 0);
 		Atomics.add(this.#cells, ANSWERS, 1);
 		Atomics.notify(this.#cells, ANSWERS);
 	}
 
-	/** Wakes the root threads: there is work, or one of them is to end. */
+	/** Wakes the root threads to do work or to exit. */
 	wake(): void {
 		Atomics.add(this.#cells, REQUESTS, 1);
 		Atomics.notify(this.#cells, REQUESTS);

@@ -1,4 +1,7 @@
-/** O_PATH descriptors of directories, shared by all threads: bounded in number, pinned while in use, each of one generation. */
+/**
+ * A set-associative cache of O_PATH directory descriptors, shared by all threads. Each entry belongs to one generation
+ * and is pinned while in use.
+ */
 import {close} from '../../posix/files.ts';
 import {SharedLock} from './shared-lock.ts';
 
@@ -6,57 +9,60 @@ const SETS = 256;
 const WAYS = 4;
 const WORDS = 8;
 const NODE = 0;
-/** The node's reuse number, so that an entry never serves the next file with the same node number. */
+/** Inode generation, so that an entry never matches a later file with the same node ID. */
 const REUSE = 1;
 const GENERATION = 2;
 const DESCRIPTOR = 3;
 const PINS = 4;
 const LAST_USE = 5;
 
-/** Words of the header. */
+/** Header fields. */
 const LOCK = 0;
 const CLOCK = 1;
 const HEADER = 8;
 
-/** Most descriptors at a time. */
+/** Capacity of the cache. */
 export const DIRECTORIES_MAX = SETS * WAYS;
 
+/** Allocates the shared memory for `DirectoryCache`. */
 export const createDirectoryCells = (): SharedArrayBuffer =>
 	new SharedArrayBuffer((HEADER + SETS * WAYS * WORDS) * Int32Array.BYTES_PER_ELEMENT);
 
-/** A pinned descriptor. `slot` -1: the cache had no room, the caller closes it. */
+/** A pinned descriptor. If `slot` is -1, the cache was full and the caller must close it. */
 export interface PinnedDirectory {
 	readonly fd: number;
 	readonly slot: number;
 }
 
+/** Identifies a directory in one mount generation. */
 export interface DirectoryKey {
 	readonly nodeid: number;
 	readonly reuse: number;
 	readonly generation: number;
 }
 
+/** One thread's view of the cache. Evicts the least recently used unpinned entry of a set. */
 export class DirectoryCache {
 	readonly #cells: Int32Array;
 	readonly #lock: SharedLock;
 	readonly #discard: (fd: number) => void;
 
-	/** @param discard closes a descriptor */
+	/** @param discard Closes a descriptor. */
 	constructor(buffer: SharedArrayBuffer, discard: (fd: number) => void = close) {
 		this.#discard = discard;
 		this.#cells = new Int32Array(buffer);
 		this.#lock = new SharedLock(this.#cells, LOCK);
 	}
 
-	/** @returns undefined when the directory is not in the cache */
+	/** Pins a cached descriptor until `unpin`. Returns undefined on a miss. */
 	pin(key: DirectoryKey): PinnedDirectory | undefined {
 		return this.#lock.run(() => this.#pin(key));
 	}
 
 	/**
-	 * Adds a descriptor that the caller has opened, and pins it. Closes it if another thread was first, or else that of an entry that makes
-	 * room.
-	 * @returns the descriptor to use
+	 * Adds and pins a descriptor, taking ownership of it. Closes it if another thread has added the same key, and closes
+	 * any evicted descriptor.
+	 * @returns The descriptor to use.
 	 */
 	add(key: DirectoryKey, fd: number): PinnedDirectory {
 		const {pinned, toClose} = this.#lock.run(() => {
@@ -87,6 +93,7 @@ export class DirectoryCache {
 		return pinned;
 	}
 
+	/** Releases a pin from `pin` or `add`. */
 	unpin(pinned: PinnedDirectory): void {
 		if (pinned.slot < 0) return;
 		this.#lock.run(() => {
@@ -94,7 +101,10 @@ export class DirectoryCache {
 		});
 	}
 
-	/** Removes the unpinned entries for which `unwanted` holds. @returns their descriptors, for the caller to close */
+	/**
+	 * Removes the unpinned entries that match `unwanted`.
+	 * @returns Their descriptors, which the caller must close.
+	 */
 	sweep(unwanted: (key: DirectoryKey) => boolean): number[] {
 		return this.#lock.run(() => {
 			const closing: number[] = [];
@@ -103,7 +113,7 @@ export class DirectoryCache {
 		});
 	}
 
-	/** `sweep` for the entries of one node. */
+	/** Like `sweep`, for the entries of one inode. */
 	drop(nodeid: number): number[] {
 		return this.#lock.run(() => {
 			const closing: number[] = [];

@@ -3,11 +3,11 @@
 export const HANDLE_KINDS = {
 	file: 1,
 	directory: 2,
-	/** A virtual file, with its content at open. */
+	/** A virtual file, with a snapshot of its content from the time of the open. */
 	text: 3,
 	/** The descriptor that holds the POSIX locks of one owner on one file. */
 	lock: 4,
-	/** The former descriptor of a handle, of an older generation. */
+	/** A handle's previous descriptor, from an older generation. */
 	retired: 5,
 } as const;
 export type HandleKind = keyof typeof HANDLE_KINDS;
@@ -20,6 +20,7 @@ const KIND_NAMES = [
 	'retired',
 ] as const satisfies readonly HandleKind[];
 
+/** Size of a handle in 32-bit words. The offsets of its fields follow. */
 export const WORDS = 20;
 export const STATE = 0;
 export const SEQUENCE = 1;
@@ -33,15 +34,15 @@ const OWNER_LOW = 8;
 const OWNER_HIGH = 9;
 export const FLOCK = 10;
 export const BLOCK = 11;
-/** Bytes of the text or of the locks. For a retired handle, and one without a descriptor: since when, in ms. */
+/** Payload length in bytes. For a retired handle or one without a descriptor: its creation time, from `steadyMs`. */
 export const LENGTH = 12;
-/** Next handle in the node's hash chain, or in the free list. */
+/** Next handle in the inode's hash chain or in the free list. */
 export const NEXT = 13;
-/** The epoch of connections since which all bricks know the handle's locks (held-locks.ts). */
+/** Connection epoch since which all bricks have held the handle's locks (held-locks.ts). */
 export const SINCE = 14;
-/** A lock word, held while the handle's locks change. */
+/** Mutex that is held while the handle's locks change. */
 export const LOCKING = 15;
-/** The request that got a lock last. */
+/** ID of the last request that acquired a lock. */
 export const LOCKED_BY = 16;
 /** For `hfs_config locks`: the thread that opened the file, and the process and user that got a lock last. */
 export const OPENER = 17;
@@ -56,17 +57,17 @@ export const STATE_OPEN = 1;
 /** Released; the thread that unpins it last closes the descriptor. */
 export const STATE_CLOSING = 2;
 
-/** Words of slot 0, which is no handle. */
+/** Slot 0 is not a handle and holds these header fields. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
 export const UNTOUCHED = 2;
 export const USED = 3;
-/** 1: there may be files that were opened from memory (late-opens.ts). */
+/** 1 if there may be handles that were opened from cache (late-opens.ts). */
 export const WATCHED = 4;
-/** 1: there may be locks (held-locks.ts). */
+/** 1 if there may be locks (held-locks.ts). */
 export const LOCKED = 5;
 
-/** With which sequence number slots begin: the kernel may still name handles of an earlier process. */
+/** Initial sequence number of each slot. It varies because the kernel may still send handles of an earlier process. */
 const FIRST_SEQUENCE = 6;
 
 export const SLOT_BITS = 16;
@@ -74,15 +75,16 @@ export const SLOT_MASK = (1 << SLOT_BITS) - 1;
 const SEQUENCE_MASK = (1 << 14) - 1;
 export const BUCKETS = 4096;
 
-/** Most handles at a time: the slot bits carry no more. */
+/** Maximum number of handles, limited by the slot bits. */
 export const HANDLES_MAX = 1 << SLOT_BITS;
 
+/** The shared memory of the handle table: its slots, and a slab for their payloads. */
 export interface HandleBuffers {
 	readonly handles: SharedArrayBuffer;
 	readonly texts: SharedArrayBuffer;
 }
 
-/** @param capacity most handles at a time, up to HANDLES_MAX */
+/** Allocates a handle table. `capacity` is capped at HANDLES_MAX. */
 export const createHandleCells = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(
 		(Math.min(capacity, HANDLES_MAX) * WORDS + BUCKETS) * Int32Array.BYTES_PER_ELEMENT,
@@ -92,7 +94,10 @@ export const createHandleCells = (capacity: number): SharedArrayBuffer => {
 	return buffer;
 };
 
-/** How much of the table has ever been used. @param cells the first ones of the table */
+/**
+ * Returns how many bytes of the table have ever been used.
+ * @param shared At least the table's header.
+ */
 export const usedHandleBytes = (cells: Int32Array): number =>
 	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
 
@@ -101,20 +106,21 @@ const putOwner = (cells: Int32Array, at: number, owner: bigint): void => {
 	cells[at + OWNER_HIGH] = Number(BigInt.asIntN(32, owner >> 32n));
 };
 
-/** The owner of a lock, as `hasOwner` compares it. */
+/** Reads the lock owner of the handle at word offset `at`. */
 export const ownerOf = (cells: Int32Array, at: number): bigint =>
 	(BigInt(cells[at + OWNER_HIGH]! >>> 0) << 32n) | BigInt(cells[at + OWNER_LOW]! >>> 0);
 
+/** Whether the handle at word offset `at` belongs to the lock owner. */
 export const hasOwner = (cells: Int32Array, at: number, owner: bigint): boolean =>
 	cells[at + OWNER_LOW] === Number(BigInt.asIntN(32, owner)) &&
 	cells[at + OWNER_HIGH] === Number(BigInt.asIntN(32, owner >> 32n));
 
-/** State of a handle when it was pinned. */
+/** Snapshot of a handle at the time it was pinned. */
 export interface Handle {
 	readonly fh: number;
 	readonly kind: HandleKind;
 	readonly nodeid: number;
-	/** -1 for a text, and for a file that was opened without asking the backing. */
+	/** -1 for a virtual file and for a file that was opened from cache or from the mirror. */
 	readonly fd: number;
 	/** The mount that the descriptor belongs to. */
 	readonly generation: number;
@@ -124,7 +130,7 @@ export interface Handle {
 	readonly flock: number;
 }
 
-/** The handle whose words begin at `at`. */
+/** Reads the handle at word offset `at`. */
 export const readHandle = (cells: Int32Array, at: number): Handle => ({
 	fh: (cells[at + SEQUENCE]! << SLOT_BITS) | (at / WORDS),
 	kind: KIND_NAMES[cells[at + KIND]!]!,
@@ -135,6 +141,7 @@ export const readHandle = (cells: Int32Array, at: number): Handle => ({
 	flock: cells[at + FLOCK]!,
 });
 
+/** Initial values of a handle. */
 export interface NewHandle {
 	readonly kind: HandleKind;
 	readonly nodeid: number;
@@ -144,7 +151,11 @@ export interface NewHandle {
 	readonly owner?: bigint;
 }
 
-/** Writes a new handle whose words begin at `at`. @param length see LENGTH */
+/**
+ * Initializes the handle at word offset `at` and advances its sequence number.
+ * @param block Slab block of the payload, or 0.
+ * @param length See LENGTH.
+ */
 export const writeHandle = (
 	cells: Int32Array,
 	at: number,
@@ -171,8 +182,9 @@ export const writeHandle = (
 };
 
 /**
- * @param buckets where the heads of the hash chains begin
- * @returns where the node's open handles of that kind begin
+ * Finds an inode's open handles of one kind.
+ * @param buckets Word offset of the hash buckets.
+ * @returns The word offset of each handle.
  */
 export const openHandlesOf = (
 	cells: Int32Array,

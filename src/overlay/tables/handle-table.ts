@@ -1,4 +1,6 @@
-/** Open handles, shared by all threads: number -> descriptor, generation and node. Pins keep a descriptor open during a call. */
+/**
+ * The table of open handles, shared by all threads. Maps a FUSE file handle to its descriptor, generation and inode.
+ */
 import {O} from '../../posix/files.ts';
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {
@@ -35,8 +37,13 @@ import {
 import {SharedLock} from './shared-lock.ts';
 import {Slab} from './slab.ts';
 
+/** Handles reserved for root. */
 const ROOT_HANDLES = 1024;
 
+/**
+ * One thread's view of the handle table. Pinning a handle keeps its descriptor open. The table never closes
+ * descriptors itself, because close(2) can block.
+ */
 export class HandleTable {
 	readonly #cells: Int32Array;
 	readonly #texts: Slab;
@@ -52,11 +59,12 @@ export class HandleTable {
 		this.#buckets = this.#capacity * WORDS;
 	}
 
+	/** Number of slots in use. */
 	get used(): number {
 		return Atomics.load(this.#cells, USED);
 	}
 
-	/** @returns the node's handles that were opened for writing */
+	/** Returns the inode's handles that are open for writing. */
 	writersOf(nodeid: number): number[] {
 		return this.#lock.run(() =>
 			openHandlesOf(this.#cells, this.#buckets, nodeid, 'file')
@@ -66,31 +74,38 @@ export class HandleTable {
 		);
 	}
 
-	/** Whether the rest is kept for root: other users could open files until nobody can. */
+	/** Whether only the slots reserved for root remain. Without a reserve, users could lock root out. */
 	get isFullForUsers(): boolean {
 		return this.used >= this.#capacity - Math.min(ROOT_HANDLES, this.#capacity >> 2);
 	}
 
-	/** The same for `fcntl` locks, of which each owner takes a handle for each file. */
+	/** The same limit for `fcntl` locks, which take one handle per owner and file. They may use half of the reserve. */
 	get isFullForLocks(): boolean {
 		return this.used >= this.#capacity - (Math.min(ROOT_HANDLES, this.#capacity >> 2) >> 1);
 	}
 
-	/** @returns the handle's number, or 0 when the table is full: then the caller keeps the descriptor */
+	/**
+	 * Creates a handle and takes ownership of its descriptor.
+	 * @returns The file handle, or 0 if the table is full. The caller then still owns the descriptor.
+	 */
 	open(handle: NewHandle): number {
 		return this.#lock.run(() => this.#open(handle, 0, handle.fd < 0 ? steadyMs() : 0));
 	}
 
-	/** Opens a handle on a copy of the text, or without one when there is no memory for it. @returns its number, or 0 when the table is full */
+	/**
+	 * Creates a handle with a snapshot of `text`, or without one if the slab is full.
+	 * @returns The file handle, or 0 if the table is full.
+	 */
 	openText(nodeid: number, flags: number, text: Uint8Array): number {
 		const handle = {kind: 'text', nodeid, fd: -1, generation: 0, flags} as const;
 		return this.#lock.run(() => this.#openWith(handle, text) || this.#open(handle, 0, 0));
 	}
 
 	/**
-	 * Opens the handle for an owner's POSIX locks on a file, with the bytes of `setBytes`, and pins it. If another thread was first, pins that
-	 * one's: then the caller keeps the descriptor.
-	 * @returns undefined when there is no room
+	 * Creates and pins the handle for an owner's POSIX locks on a file. If another thread was first, pins the existing
+	 * handle, and the caller still owns its descriptor.
+	 * @param bytes Initial payload, from `encodeLocks`.
+	 * @returns Undefined if the table or the slab is full.
 	 */
 	openLock(handle: NewHandle & {readonly owner: bigint}, bytes: Uint8Array): Handle | undefined {
 		return this.#lock.run(() => {
@@ -99,12 +114,15 @@ export class HandleTable {
 		});
 	}
 
-	/** Keeps the handle's descriptor open until `unpin`. @returns undefined when there is no such handle */
+	/** Keeps the handle's descriptor open until `unpin`. Returns undefined if there is no such handle. */
 	pin(fh: number): Handle | undefined {
 		return this.#lock.run(() => this.#pin(this.#slot(fh)));
 	}
 
-	/** @returns as `close` */
+	/**
+	 * Releases a pin.
+	 * @returns A descriptor that the caller must close if this was the last pin of a closed handle, otherwise -1.
+	 */
 	unpin(fh: number): number {
 		return this.#lock.run(() => {
 			const at = (fh & SLOT_MASK) * WORDS;
@@ -113,7 +131,10 @@ export class HandleTable {
 		});
 	}
 
-	/** Releases the handle: no thread can pin it any more. @returns a descriptor that the caller must close now, or -1 */
+	/**
+	 * Closes the handle, so that it can no longer be pinned.
+	 * @returns A descriptor that the caller must close, or -1 if there is none or the handle is still pinned.
+	 */
 	close(fh: number): number {
 		return this.#lock.run(() => {
 			const at = this.#slot(fh);
@@ -124,9 +145,10 @@ export class HandleTable {
 	}
 
 	/**
-	 * Gives the pinned handle a descriptor of another generation. The old one stays open in a retired handle: other threads may be about to
-	 * use it, and closing it may block on a dying mount (`takeRetired`).
-	 * @returns false when the table is full or another thread was first: then nothing changed
+	 * Replaces the descriptor of a pinned handle with one from another generation. The old descriptor moves to a retired
+	 * handle (see `takeRetired`), because other threads may be about to use it and closing it can block on a dying
+	 * mount.
+	 * @returns False, without any change, if the table is full or another thread was first.
 	 */
 	rebind(handle: Handle, fd: number, generation: number): boolean {
 		return this.#lock.run(() => {
@@ -134,7 +156,7 @@ export class HandleTable {
 			const at = (handle.fh & SLOT_MASK) * WORDS;
 			if (cells[at + GENERATION] === generation) return false;
 			const old = {...handle, kind: 'retired', fd: cells[at + DESCRIPTOR]!} as const;
-			// A handle that was opened on the copy or from memory has none yet.
+			// A handle that was opened from the mirror or from cache has no descriptor yet.
 			if (old.fd >= 0 && this.#open({...old, generation: cells[at + GENERATION]!}, 0, steadyMs()) === 0)
 				return false;
 			cells[at + DESCRIPTOR] = fd;
@@ -143,7 +165,7 @@ export class HandleTable {
 		});
 	}
 
-	/** Stores bytes with the pinned handle, in place of earlier ones. @returns false when there is no room */
+	/** Replaces the payload of a pinned handle. Returns false if the slab is full. */
 	setBytes(fh: number, bytes: Uint8Array): boolean {
 		return this.#lock.run(() => {
 			const at = (fh & SLOT_MASK) * WORDS;
@@ -156,7 +178,7 @@ export class HandleTable {
 		});
 	}
 
-	/** A copy of the bytes that `setBytes` or `openText` stored with the pinned handle. */
+	/** Returns a copy of a pinned handle's payload. */
 	bytesOf(fh: number): Buffer {
 		const at = (fh & SLOT_MASK) * WORDS;
 		return this.#lock.run(() => {
@@ -166,9 +188,8 @@ export class HandleTable {
 	}
 
 	/**
-	 * Frees the retired handles of a generation that no thread can still be using.
-	 * @param graceMs how long ago they must have been retired
-	 * @returns the descriptors, to be closed by a thread that may block
+	 * Frees a generation's handles that were retired at least `graceMs` ago.
+	 * @returns Their descriptors, to be closed by a thread that may block.
 	 */
 	takeRetired(generation: number, graceMs: number): number[] {
 		const cells = this.#cells;
@@ -180,7 +201,10 @@ export class HandleTable {
 		);
 	}
 
-	/** Releases all handles of a generation. @returns the descriptors, to be closed by a thread that may block */
+	/**
+	 * Closes all handles of a generation.
+	 * @returns The descriptors of the unpinned ones, to be closed by a thread that may block.
+	 */
 	takeAll(generation: number): number[] {
 		return this.#take(at => this.#cells[at + GENERATION] === generation);
 	}
@@ -191,7 +215,7 @@ export class HandleTable {
 		return this.#lock.run(() => this.#slots().some(at => cells[at + GENERATION] === generation));
 	}
 
-	/** Pins an open handle of the node that has a descriptor, in any generation. */
+	/** Pins any open handle of the inode that has a descriptor, in any generation. */
 	pinOpenOf(nodeid: number, kind: 'file' | 'directory'): Handle | undefined {
 		const cells = this.#cells;
 		const hasDescriptor = (at: number): boolean => cells[at + DESCRIPTOR]! >= 0;
@@ -200,19 +224,19 @@ export class HandleTable {
 		);
 	}
 
-	/** Pins the handle that holds the owner's POSIX locks on the node. */
+	/** Pins the handle that holds the owner's POSIX locks on the inode. */
 	pinLockOf(nodeid: number, owner: bigint): Handle | undefined {
 		return this.#lock.run(() => this.#pin(this.#lockOf(nodeid, owner)));
 	}
 
-	/** Pins all handles that hold POSIX locks on the node. */
+	/** Pins all handles that hold POSIX locks on the inode. */
 	pinLocksOf(nodeid: number): Handle[] {
 		return this.#lock.run(() => this.#locksOf(nodeid).map(at => this.#pin(at)!));
 	}
 
 	/**
-	 * Copies the content of a text handle from `offset` on.
-	 * @returns bytes copied; -1 when there is no such handle; undefined when it has no copy
+	 * Copies the content of a text handle, starting at `offset`.
+	 * @returns The number of bytes copied; -1 if there is no such handle; undefined if it has no snapshot.
 	 */
 	readText(fh: number, offset: number, into: Uint8Array): number | undefined {
 		return this.#lock.run(() => {
@@ -227,7 +251,7 @@ export class HandleTable {
 		});
 	}
 
-	/** Where the handles begin, without those of virtual files. */
+	/** Returns the word offsets of all handles except those of virtual files. */
 	#slots(): number[] {
 		const cells = this.#cells;
 		const found: number[] = [];
@@ -236,7 +260,7 @@ export class HandleTable {
 		return found;
 	}
 
-	/** Releases the open handles for which `chosen` holds. @returns the descriptors of those that are not pinned */
+	/** Closes the matching open handles and returns the descriptors of the unpinned ones. */
 	#take(chosen: (at: number) => boolean): number[] {
 		return this.#lock.run(() => {
 			const taken: number[] = [];

@@ -1,4 +1,7 @@
-/** The handles that hold locks, in the table of handles: since when all bricks know the locks, and whether these were lost. */
+/**
+ * Lock state in the handle table: which handles hold locks, since when all bricks have held them, and whether they
+ * were lost.
+ */
 import {
 	FLOCK,
 	HANDLE_KINDS,
@@ -24,10 +27,10 @@ import {
 import {SharedLock} from './shared-lock.ts';
 
 const LOST = -1;
-/** Lost, and the log says so. */
+/** Lost, and the loss has been logged. */
 const TOLD = -2;
 
-/** Handles passed to its methods must be pinned, unless a method says otherwise. */
+/** One thread's view of the lock state. Handles passed to its methods must be pinned unless stated otherwise. */
 export class HeldLocks {
 	readonly #cells: Int32Array;
 	readonly #lock: SharedLock;
@@ -37,17 +40,20 @@ export class HeldLocks {
 		this.#lock = new SharedLock(this.#cells, LOCK);
 	}
 
-	/** To be called after a lock was taken. @returns whether to wake the root thread, which looks after locks */
+	/**
+	 * Call after acquiring a lock.
+	 * @returns Whether to wake the root thread so that it starts monitoring locks.
+	 */
 	added(): boolean {
 		return Atomics.exchange(this.#cells, LOCKED, 1) === 0;
 	}
 
-	/** Whether there may be locks to look after. */
+	/** Whether any handle may hold a lock. */
 	get watched(): boolean {
 		return Atomics.load(this.#cells, LOCKED) === 1;
 	}
 
-	/** Handles that hold locks. When there are none, the next lock wakes the root thread. */
+	/** Lists the handles that hold locks. If there are none, the next lock wakes the root thread. */
 	holders(): number[] {
 		const found = this.#find();
 		if (found.length > 0) return found;
@@ -72,25 +78,36 @@ export class HeldLocks {
 		return found;
 	}
 
-	/** Runs `change` while no other thread changes the handle's locks. It may hang with the mount, as it would alone. */
+	/**
+	 * Runs `change` under the handle's lock mutex. The mutex may be held while the mount hangs, but any other change
+	 * would hang too.
+	 */
 	exclusively<T>(fh: number, change: () => T): T {
 		return new SharedLock(this.#cells, this.#at(fh) + LOCKING).run(change);
 	}
 
-	/** Notes the flock(2) lock of the handle. @param operation LOCK.SH, LOCK.EX or 0 */
+	/**
+	 * Records the handle's flock(2) lock.
+	 * @param operation LOCK.SH, LOCK.EX or 0.
+	 */
 	setFlock(fh: number, operation: number): void {
 		Atomics.store(this.#cells, this.#at(fh) + FLOCK, operation);
 	}
 
+	/** Returns LOCK.SH, LOCK.EX or 0. */
 	flockOf(fh: number): number {
 		return Atomics.load(this.#cells, this.#at(fh) + FLOCK);
 	}
 
-	/** Notes which request got a lock last. @param request as `LockRequest` has it */
+	/**
+	 * Records the last request that acquired a lock.
+	 * @param request The ID from `LockRequest`.
+	 */
 	setLockedBy(fh: number, request: number): void {
 		Atomics.store(this.#cells, this.#at(fh) + LOCKED_BY, request);
 	}
 
+	/** Returns the value stored by `setLockedBy`. */
 	lockedBy(fh: number): number {
 		return Atomics.load(this.#cells, this.#at(fh) + LOCKED_BY);
 	}
@@ -111,31 +128,35 @@ export class HeldLocks {
 		return Atomics.load(this.#cells, this.#at(fh) + STATE) === STATE_OPEN;
 	}
 
-	/** The epoch of connections in which all bricks learnt the handle's locks; 0: not known; below 0: the locks are lost. */
+	/**
+	 * Returns the connection epoch since which all bricks have held the handle's locks: 0 if none is recorded, negative
+	 * if they are lost.
+	 */
 	sinceOf(fh: number): number {
 		return Atomics.load(this.#cells, this.#at(fh) + SINCE);
 	}
 
-	/** Notes a new lock. If the handle had others, their earlier epoch stays. @param epoch of BrickConnections in which it was taken */
+	/** Records the connection epoch of a new lock. If the handle already holds locks, their earlier epoch is kept. */
 	had(fh: number, epoch: number): void {
 		Atomics.compareExchange(this.#cells, this.#at(fh) + SINCE, 0, epoch);
 	}
 
-	/** Notes that all bricks know the handle's locks now. The handle need not be pinned. @param epoch as for `had` */
+	/** Records that all bricks hold the handle's locks as of this connection epoch. The handle need not be pinned. */
 	known(fh: number, epoch: number): void {
 		this.#mark(fh, epoch);
 	}
 
-	/** Notes that another client may have had the handle's locks. The handle need not be pinned. */
+	/** Records that another client may have held the handle's locks. The handle need not be pinned. */
 	lose(fh: number): void {
 		this.#mark(fh, LOST);
 	}
 
+	/** Whether the handle's locks are marked as lost. */
 	isLost(fh: number): boolean {
 		return this.sinceOf(fh) < 0;
 	}
 
-	/** Whether the handle's locks are lost and this is the first call since. Wakes `awaitNews`. */
+	/** Returns true exactly once after the handle's locks are lost, and wakes `awaitLossReported`. */
 	isNews(fh: number): boolean {
 		const at = this.#at(fh) + SINCE;
 		const isNews = Atomics.compareExchange(this.#cells, at, LOST, TOLD) === LOST;
@@ -143,12 +164,15 @@ export class HeldLocks {
 		return isNews;
 	}
 
-	/** Sleeps until `isNews` has been called for a lost lock, for `forMs` at most. */
+	/** Blocks until `markLossReported` has been called for a lost lock, for at most `timeoutMs`. */
 	awaitNews(fh: number, forMs: number): void {
 		Atomics.wait(this.#cells, this.#at(fh) + SINCE, LOST, forMs);
 	}
 
-	/** Notes that a lock has ended. Unless the handle still holds one by flock(2), it is as good as new. It need not be pinned. */
+	/**
+	 * Clears the lock state after an unlock, unless the handle still holds a flock(2) lock. The handle need not be
+	 * pinned.
+	 */
 	letGo(fh: number): void {
 		if (this.flockOf(fh) === 0) this.#mark(fh, 0);
 	}

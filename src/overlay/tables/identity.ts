@@ -3,7 +3,7 @@ import {STATX} from '../../posix/statx.ts';
 
 /** STATX_BTIME, linux/stat.h: the birth time is valid. */
 const STATX_BTIME = 0x800;
-/** The type bits of a mode; the S_IF* are numbers, not bits. */
+/** Mask for the file type in a mode. The S_IF* values are an enumeration, not flags. */
 export const S_IFMT = 0o170000;
 
 export const S_IFDIR = 0o040000;
@@ -11,19 +11,20 @@ export const S_IFREG = 0o100000;
 export const S_IFLNK = 0o120000;
 
 /**
- * Inode number (64 bits in two words), file type, and a digest of the birth time where the backing has one. Local filesystems reuse inode
- * numbers at once. GlusterFS derives them from the gfid, doesn't reuse them, and has no birth times.
+ * Inode number (as two 32-bit halves), file type, and a hash of the birth time if the backing has one. Local
+ * filesystems reuse inode numbers immediately. GlusterFS derives them from the gfid, does not reuse them, and has no
+ * birth times.
  */
 export interface Identity {
 	inoLow: number;
 	inoHigh: number;
-	/** 0: unknown. */
+	/** 0 if unknown. */
 	birth: number;
 	/** S_IFMT bits of the mode. */
 	type: number;
 }
 
-/** Reads the identity from a `struct statx` into `into`, so that the hot path allocates nothing. @returns `into` */
+/** Reads the identity from a `struct statx` into `into` and returns it, so that the hot path allocates nothing. */
 export const readIdentity = (attributes: Buffer, into: Identity): Identity => {
 	into.inoLow = attributes.readInt32LE(STATX.ino);
 	into.inoHigh = attributes.readInt32LE(STATX.ino + 4);
@@ -37,9 +38,10 @@ export const readIdentity = (attributes: Buffer, into: Identity): Identity => {
 	return into;
 };
 
+/** Allocates an empty identity for `readIdentity`. */
 export const newIdentity = (): Identity => ({inoLow: 0, inoHigh: 0, birth: 0, type: 0});
 
-/** Whether two identities are the same file, as far as one can tell. */
+/** Whether two identities refer to the same file. An unknown birth time matches any. */
 export const sameIdentity = (a: Identity, b: Identity): boolean =>
 	a.inoLow === b.inoLow &&
 	a.inoHigh === b.inoHigh &&

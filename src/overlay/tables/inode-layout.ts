@@ -3,15 +3,15 @@ import {S_IFDIR} from './identity.ts';
 
 /** FUSE_ROOT_ID; the root has no name, is never freed and takes no references. */
 export const ROOT_NODE = 1;
-/** Lower node numbers are the root and the virtual files. */
+/** Lower node IDs are reserved for the root and the virtual files. */
 export const FIRST_NODE = 64;
 /** NAME_MAX of Linux. */
 export const NAME_MAX = 255;
 
-/** Words of one node. */
+/** Size of an inode in 32-bit words. The offsets of its fields follow. */
 export const WORDS = 16;
 export const FLAGS = 0;
-/** Counts the uses of the slot. The kernel gets it as the node's generation. */
+/** Incremented each time the slot is reused. Sent to the kernel as the inode generation. */
 export const REUSE = 1;
 export const PARENT = 2;
 export const NAME = 3;
@@ -26,35 +26,41 @@ export const CHILDREN = 11;
 /** Next in the hash chain, or in the free list. */
 export const NEXT = 12;
 
-/** Digest of the time stamps and size with which the kernel may keep the file's pages; two words, 0: none (kept-pages.ts). */
+/** 64-bit hash of the timestamps and size for which the kernel's cached pages are valid, or 0 (kept-pages.ts). */
 export const STAMP_LOW = 13;
 export const STAMP_HIGH = 14;
-/** When the kernel was last told a name of the file (dentry-ages.ts). */
+/** When the kernel last received an entry for the inode (dentry-ages.ts). */
 export const TOLD_AT = 15;
 
 export const FLAG_USED = 1;
 export const FLAG_HASHED = 2;
-/** hekafsd removes the file of its own accord: the kernel may still open it by its name. */
+/** hekafsd itself removes the file, so the kernel may still have its dentry cached. */
 export const FLAG_DISCARDED = 4;
-/** The file's mtime was ahead of this node's clock when the kernel was told it (kept-pages.ts). */
+/** The mtime was ahead of this node's clock when it was sent to the kernel (kept-pages.ts). */
 export const FLAG_AHEAD = 8;
-/** Bits of FLAGS: stands for the thread that found the file's dentry expired; 0: none did (dentry-ages.ts). */
+/** Bits of FLAGS that identify the thread that found the dentry expired, or 0 (dentry-ages.ts). */
 export const ASKER_SHIFT = 8;
 export const ASKER_MASK = 0xffff << ASKER_SHIFT;
 
-/** Words of node 0, which does not exist: the table's own state. */
+/** Slot 0 is not an inode and holds these header fields. */
 export const LOCK = 0;
 export const FREE_HEAD = 1;
 export const UNTOUCHED = 2;
 export const USED = 3;
 
-/** How much of the table has ever been used. @param cells the first ones of the table */
+/**
+ * Returns how many bytes of the table have ever been used.
+ * @param shared At least the table's header.
+ */
 export const usedNodeBytes = (cells: Int32Array): number =>
 	cells[UNTOUCHED]! * WORDS * Int32Array.BYTES_PER_ELEMENT;
 
 const TWO_32 = 2 ** 32;
 
-/** Adds to a node's 64-bit lookup count, never below zero. Too high a count only keeps a node; too low a count would free one in use. */
+/**
+ * Adds to an inode's 64-bit lookup count, clamping at zero. A count that is too high only leaks the inode, while one
+ * that is too low would free it in use.
+ */
 export const addLookups = (cells: Int32Array, nodeid: number, count: number): void => {
 	const at = nodeid * WORDS;
 	const before = (cells[at + LOOKUPS_HIGH]! >>> 0) * TWO_32 + (cells[at + LOOKUPS_LOW]! >>> 0);
@@ -63,17 +69,21 @@ export const addLookups = (cells: Int32Array, nodeid: number, count: number): vo
 	cells[at + LOOKUPS_HIGH] = Math.floor(after / TWO_32);
 };
 
+/** The shared memory of the inode table: its slots, and a slab for the names. */
 export interface InodeBuffers {
 	readonly nodes: SharedArrayBuffer;
 	readonly names: SharedArrayBuffer;
 }
 
-/** Of a full table. Unlike the nodes, all buckets take memory as soon as a few thousand files are known. */
+/** Load factor of a full table. Unlike the slots, all buckets become resident once a few thousand files are known. */
 export const NODES_PER_BUCKET = 8;
-/** A node's words, and its share of the hash table behind the nodes. */
+/** Words per inode, including its share of the hash buckets that follow the slots. */
 export const WORDS_WITH_BUCKET = WORDS + 1 / NODES_PER_BUCKET;
 
-/** @param capacity most nodes at a time, a power of two; one takes 64 bytes once it is used */
+/**
+ * Allocates an inode table.
+ * @param capacity Maximum number of inodes, a power of two. Each takes 64 bytes once used.
+ */
 export const createInodeCells = (capacity: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(capacity * WORDS_WITH_BUCKET * Int32Array.BYTES_PER_ELEMENT);
 	const cells = new Int32Array(buffer);
@@ -84,8 +94,9 @@ export const createInodeCells = (capacity: number): SharedArrayBuffer => {
 };
 
 /**
- * @param nodes of `createInodeCells`
- * @returns a function from a node to its inode number in the backing, unsigned; 0 for the root, whose number is not stored
+ * Creates a function that maps a node ID to its unsigned inode number in the backing. It returns 0 for the root, whose
+ * number is not stored.
+ * @param buffer From `createInodeBuffer`.
  */
 export const inodeNumbers = (nodes: SharedArrayBuffer): ((nodeid: number) => bigint) => {
 	const cells = new Int32Array(nodes);
@@ -95,9 +106,9 @@ export const inodeNumbers = (nodes: SharedArrayBuffer): ((nodeid: number) => big
 	};
 };
 
-/** The last known name of a node. */
+/** The last known name of an inode. */
 export interface Dentry {
 	readonly parent: number;
-	/** A copy, followed by a NUL. */
+	/** A private copy, followed in memory by a NUL. */
 	readonly name: Buffer;
 }

@@ -1,4 +1,4 @@
-/** The inodes that the kernel knows: node number <-> inode of the backing and its last known name; shared by all threads. */
+/** The inode table, shared by all threads. Maps FUSE node IDs to backing inodes and their last known names. */
 import {msSince} from '../../util/steady-clock.ts';
 import {type Identity, S_IFDIR, sameIdentity} from './identity.ts';
 import {
@@ -35,24 +35,25 @@ import {
 import {SharedLock} from './shared-lock.ts';
 import {Slab} from './slab.ts';
 
-/** A node as one process leaves it to the next. */
+/** Serialized form of an inode, for the next hekafsd. */
 export interface NodeRecord {
 	readonly nodeid: number;
 	readonly reuse: number;
-	/** As in `Identity`. */
+	/** See `FileIdentity`. */
 	readonly inoLow: number;
 	readonly inoHigh: number;
 	readonly birth: number;
 	readonly type: number;
-	/** References that the kernel has. */
+	/** The kernel's lookup count. */
 	readonly lookups: number;
 	readonly parent: number;
-	/** A character for each byte; null: the file has none. */
+	/** The name in latin1 (one character per byte), or null if the file has none. */
 	readonly name: string | null;
-	/** Whether the backing has the file under some name. */
+	/** Whether the file is still linked in the backing. */
 	readonly isFound: boolean;
 }
 
+/** One thread's view of the inode table. An inode lives while the kernel references it or it has children. */
 export class InodeTable {
 	readonly #cells: Int32Array;
 	readonly #names: Slab;
@@ -66,27 +67,29 @@ export class InodeTable {
 		this.#capacity = this.#cells.length / WORDS_WITH_BUCKET;
 	}
 
-	/** Nodes that the kernel knows, or whose children it knows, without the root. */
+	/** Number of inodes in use, excluding the root. */
 	get used(): number {
 		return Atomics.load(this.#cells, USED);
 	}
 
+	/** Number of stored names. */
 	get namesUsed(): number {
 		return this.#lock.run(() => this.#names.used);
 	}
 
-	/** The FUSE generation of the node number, which differs each time the number is used for another file. */
+	/** Returns the FUSE inode generation, which changes each time the node ID is reused. */
 	reuseOf(nodeid: number): number {
 		return Atomics.load(this.#cells, nodeid * WORDS + REUSE);
 	}
 
+	/** Returns the S_IFMT bits of the inode's mode. */
 	typeOf(nodeid: number): number {
 		return this.#cells[nodeid * WORDS + TYPE]!;
 	}
 
 	/**
-	 * Takes one lookup reference on the file's node, which is made if there is none, and notes the file's name.
-	 * @returns the node number, or 0 when the table is full
+	 * Takes one lookup reference on a file, creating its inode if necessary, and records its name.
+	 * @returns The node ID, or 0 if the table is full.
 	 */
 	reference(identity: Identity, parent: number, name: Uint8Array): number {
 		return this.#lock.run(() => {
@@ -101,7 +104,7 @@ export class InodeTable {
 		});
 	}
 
-	/** As `reference` for a file that has no name (O_TMPFILE). */
+	/** Like `reference`, for a file without a name (O_TMPFILE). */
 	referenceUnnamed(identity: Identity): number {
 		return this.#lock.run(() => {
 			const nodeid = this.#find(identity) || this.#make(identity);
@@ -111,8 +114,8 @@ export class InodeTable {
 	}
 
 	/**
-	 * Returns lookup references. The last one frees the node, and the parents that only this node kept.
-	 * @returns the directories that were freed
+	 * Drops lookup references. Dropping the last one frees the inode and any ancestors that only it kept alive.
+	 * @returns The node IDs of the freed directories.
 	 */
 	forget(nodeid: number, count: number): readonly number[] {
 		if (nodeid < FIRST_NODE) return [];
@@ -122,30 +125,30 @@ export class InodeTable {
 		});
 	}
 
-	/** @returns the node of the file, or 0 */
+	/** Returns the file's node ID, or 0. */
 	find(identity: Identity): number {
 		return this.#lock.run(() => this.#find(identity));
 	}
 
-	/** @returns the node of the file with that inode number in the backing, or 0 */
+	/** Returns the node ID for an inode number of the backing, or 0. */
 	findNumber(ino: bigint): number {
 		return this.#lock.run(() =>
 			this.#numbered(Number(BigInt.asIntN(32, ino)), Number(BigInt.asIntN(32, ino >> 32n))),
 		);
 	}
 
-	/** How long ago the kernel last got a name of the file, in ms (dentry-ages.ts). */
+	/** Returns the time since the kernel last received an entry for the inode, in ms (dentry-ages.ts). */
 	toldMsAgo(nodeid: number): number {
 		return msSince(this.#cells[nodeid * WORDS + TOLD_AT]!);
 	}
 
-	/** Whether the kernel has a lookup reference on the node, or is about to get one. */
+	/** Whether the kernel has a lookup reference on the inode or is about to receive one. */
 	isReferenced(nodeid: number): boolean {
 		const at = nodeid * WORDS;
 		return this.#lock.run(() => (this.#cells[at + LOOKUPS_LOW]! | this.#cells[at + LOOKUPS_HIGH]!) !== 0);
 	}
 
-	/** Takes one more lookup reference. @returns false: the node is no longer in use */
+	/** Takes one more lookup reference. Returns false if the inode has been freed. */
 	referenceAgain(nodeid: number): boolean {
 		return this.#lock.run(() => {
 			if ((this.#cells[nodeid * WORDS + FLAGS]! & FLAG_USED) === 0) return false;
@@ -155,8 +158,9 @@ export class InodeTable {
 	}
 
 	/**
-	 * Searches the whole table: for rare use.
-	 * @returns the node, other than `except`, that the kernel was last told under that name, even if the file has left the name since; 0: none
+	 * Finds the inode that was most recently sent to the kernel under this name, even if the name is stale. Scans the
+	 * whole table.
+	 * @returns Its node ID, never `except`, or 0.
 	 */
 	lastNamed(parent: number, name: Uint8Array, except = 0): number {
 		const cells = this.#cells;
@@ -173,7 +177,7 @@ export class InodeTable {
 		});
 	}
 
-	/** The names in a directory that the kernel knows, or has known. Searches the whole table. */
+	/** Lists the names in a directory that the kernel knows or has known. Scans the whole table. */
 	namesIn(parent: number): readonly Buffer[] {
 		const cells = this.#cells;
 		return this.#lock.run(() => {
@@ -187,7 +191,7 @@ export class InodeTable {
 		});
 	}
 
-	/** The file that was last known by this name; 0: none was. Looks at all nodes. */
+	/** Returns the first inode with this last known name, or 0. Scans the whole table. */
 	nodeAt(parent: number, name: Uint8Array): number {
 		const cells = this.#cells;
 		return this.#lock.run(() => {
@@ -203,13 +207,13 @@ export class InodeTable {
 		});
 	}
 
-	/** Whether the node still stands for that file. */
+	/** Whether the node ID still refers to the given file. */
 	is(nodeid: number, identity: Identity): boolean {
 		const at = nodeid * WORDS;
 		return (this.#cells[at + FLAGS]! & FLAG_USED) !== 0 && this.#matches(at, identity);
 	}
 
-	/** @returns the last known name of the node; undefined for the root and for a file without one */
+	/** Returns the inode's last known name, or undefined for the root and for an unlinked file. */
 	placeOf(nodeid: number): Dentry | undefined {
 		return this.#lock.run(() => {
 			const at = nodeid * WORDS;
@@ -223,7 +227,7 @@ export class InodeTable {
 		});
 	}
 
-	/** Notes that the file is now found under this name (after RENAME, LINK). */
+	/** Records the file's new name after RENAME or LINK. */
 	moved(nodeid: number, parent: number, name: Uint8Array): void {
 		this.#lock.run(() => {
 			const at = nodeid * WORDS;
@@ -234,8 +238,8 @@ export class InodeTable {
 	}
 
 	/**
-	 * Notes that a name of the file was removed.
-	 * @param last whether it was the last one: the backing may reuse the inode number for another file
+	 * Records that a name of the file was removed.
+	 * @param last Whether it was the last link, after which the backing may reuse the inode number.
 	 */
 	unnamed(nodeid: number, parent: number, name: Uint8Array, last: boolean): void {
 		this.#lock.run(() => {
@@ -253,7 +257,7 @@ export class InodeTable {
 		});
 	}
 
-	/** Notes that hekafsd is about to remove the file of its own accord, which the kernel hears of later. */
+	/** Records that hekafsd itself is about to remove the file. The kernel is notified later. */
 	discard(nodeid: number): void {
 		this.#lock.run(() => {
 			const at = nodeid * WORDS + FLAGS;
@@ -261,20 +265,20 @@ export class InodeTable {
 		});
 	}
 
-	/** Whether the file was discarded, and has no name. */
+	/** Whether the file was discarded and has been unlinked. */
 	isDiscarded(nodeid: number): boolean {
 		const at = nodeid * WORDS;
 		return (this.#cells[at + FLAGS]! & FLAG_DISCARDED) !== 0 && this.#cells[at + NAME] === 0;
 	}
 
-	/** All node numbers in use, the root included; nodes that come and go meanwhile may be missed. */
+	/** Yields all node IDs in use, including the root. May miss inodes that are created or freed meanwhile. */
 	*nodes(): Generator<number> {
 		yield ROOT_NODE;
 		for (let n = FIRST_NODE; n < Atomics.load(this.#cells, UNTOUCHED); n++)
 			if ((this.#cells[n * WORDS + FLAGS]! & FLAG_USED) !== 0) yield n;
 	}
 
-	/** All nodes but the root. */
+	/** Serializes all inodes except the root, in order of node ID. */
 	records(): readonly NodeRecord[] {
 		const cells = this.#cells;
 		return this.#lock.run(() => {
@@ -303,11 +307,11 @@ export class InodeTable {
 		});
 	}
 
-	/** Takes the nodes over that an earlier process has left. To be called first of all. */
+	/** Restores the output of `save` into an unused table. */
 	fill(records: readonly NodeRecord[]): void {
 		const cells = this.#cells;
 		for (const {nodeid, reuse, inoLow, inoHigh, birth, type, lookups, isFound} of records) {
-			// In the order of their numbers: those in between are free.
+			// The records are sorted by node ID, so the gaps are free.
 			while (cells[UNTOUCHED]! < nodeid) this.#free(cells[UNTOUCHED]!++);
 			cells[UNTOUCHED] = nodeid + 1;
 			cells.set([FLAG_USED, reuse], nodeid * WORDS);
@@ -320,7 +324,10 @@ export class InodeTable {
 			if (name !== null) this.#place(nodeid, parent, Buffer.from(name, 'latin1'));
 	}
 
-	/** Another file gets the number later; whoever remembers an earlier one with it must not take them for the same. */
+	/**
+	 * Seeds the inode generation from the clock, so that a later file is not confused with one that had this node ID in
+	 * an earlier process.
+	 */
 	#free(nodeid: number): void {
 		const cells = this.#cells;
 		cells[nodeid * WORDS + REUSE] = Math.trunc(Date.now() / 1000) | 0;
@@ -343,7 +350,10 @@ export class InodeTable {
 		return this.#capacity * WORDS + ((mixed >>> 7) & (this.#capacity / NODES_PER_BUCKET - 1));
 	}
 
-	/** Each file has one node (hard links, page cache, locks). A node whose inode number now belongs to another file leaves the hash table. */
+	/**
+	 * Each file must have exactly one inode, for hard links, the page cache and locks. An inode whose number now belongs
+	 * to another file is unhashed.
+	 */
 	#find(identity: Identity): number {
 		const n = this.#numbered(identity.inoLow, identity.inoHigh);
 		if (n === 0 || this.#matches(n * WORDS, identity)) return n;
@@ -396,7 +406,7 @@ export class InodeTable {
 		cells[at + FLAGS] = cells[at + FLAGS]! & ~FLAG_HASHED;
 	}
 
-	/** @returns false when there is no memory for the name */
+	/** Returns false if there is no memory for the name. */
 	#place(nodeid: number, parent: number, name: Uint8Array): boolean {
 		const cells = this.#cells;
 		const at = nodeid * WORDS;
@@ -456,19 +466,17 @@ export class InodeTable {
 	}
 }
 
-// Derives paths from the inode table.
-
-/** PATH_MAX / 2: no path is deeper. */
+/** PATH_MAX / 2, the maximum path depth. */
 const DEPTH_MAX = 2048;
 const SLASH = Buffer.from('/');
 
-/** A file: the node itself, or `name` in the directory `nodeid`. */
+/** Identifies either the inode `nodeid` or, if `name` is given, that entry in the directory `nodeid`. */
 export interface Where {
 	readonly nodeid: number;
 	readonly name?: Buffer;
 }
 
-/** @returns the path from the root, without a leading slash; null when it is unknown, or the file has no name */
+/** Returns the path relative to the root without a leading slash, or null if it is unknown or the file is unlinked. */
 export const pathOf = (inodes: InodeTable, {nodeid, name}: Where): Buffer | null => {
 	const parts: Buffer[] = name === undefined ? [] : [name];
 	let depth = 0;

@@ -1,35 +1,39 @@
 /**
- * A ring buffer in shared memory: worker threads put records in without waiting, one other thread takes them out. A record stays in it until
- * it is in the journal, so the next hekafsd finds it if this one is killed.
+ * A ring buffer of journal records in shared memory, with many non-blocking producers and one consumer. A record stays
+ * in the ring until it is in the journal, so that it can be recovered after a crash.
  */
 import {SharedLock} from './shared-lock.ts';
 
-/** Words before the data. Positions count bytes modulo 2^32, and restart at 0 when the ring is empty. */
+/** Header fields. Positions count bytes modulo 2^32 and restart at 0 when the ring is empty. */
 const LOCK = 0;
 const HEAD = 1;
 const TAIL = 2;
 const DROPPED = 3;
-/** The last counter given out: 64 bits, at byte 16. */
+/** The last counter issued: 64 bits, at byte 16. */
 const COUNTER_64 = 2;
-/** Counts the requests of `untilWritten`, and the last of them for which the records are written. */
+/** Sequence numbers of the last flush requested by `untilWritten` and of the last one completed. */
 const ASKED = 6;
 const WRITTEN = 7;
 const HEADER_BYTES = 64;
 const LENGTH_BYTES = 4;
 
-/** @param bytes a power of two */
+/** Allocates a ring. `bytes` must be a power of two. */
 export const createRingBuffer = (bytes: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_BYTES + bytes);
 
-/** How many bytes of the buffer `JournalRing.drain` may read. @param header the first words of the buffer */
+/**
+ * Returns how many bytes of the buffer `JournalRing.drain` may read.
+ * @param header At least the ring's header.
+ */
 export const usedRingBytes = (header: Int32Array): number => (header[HEAD] === header[TAIL] ? 0 : Infinity);
 
+/** One thread's view of the ring. Also issues the record counters. */
 export class JournalRing {
 	readonly #words: Int32Array;
 	readonly #counter: BigInt64Array;
 	readonly #data: Uint8Array;
 	readonly #lock: SharedLock;
-	/** The position up to which records were taken out. */
+	/** Position up to which records have been drained. */
 	#drained: number;
 
 	constructor(buffer: SharedArrayBuffer) {
@@ -40,27 +44,27 @@ export class JournalRing {
 		this.#drained = Atomics.load(this.#words, TAIL);
 	}
 
-	/** The last counter given out. */
+	/** The last counter issued. */
 	get counter(): number {
 		return Number(Atomics.load(this.#counter, COUNTER_64));
 	}
 
-	/** To be called before any thread takes a counter. */
+	/** Sets the last issued counter. Call before any thread calls `nextCounter`. */
 	startAt(counter: number): void {
 		Atomics.store(this.#counter, COUNTER_64, BigInt(counter));
 	}
 
-	/** A counter that no other record gets. */
+	/** Issues a unique counter for a record. */
 	nextCounter(): number {
 		return Number(Atomics.add(this.#counter, COUNTER_64, 1n)) + 1;
 	}
 
-	/** Records that found no room. Their counters are missing in the journal, which shows the loss. */
+	/** Number of records dropped because the ring was full. They show up as gaps in the journal's counters. */
 	get dropped(): number {
 		return Atomics.load(this.#words, DROPPED);
 	}
 
-	/** Copies one record in, without waiting for the reader. @returns false when there is no room */
+	/** Appends a record without waiting for the consumer. Returns false if the ring is full. */
 	push(record: Uint8Array): boolean {
 		const pushed = this.#lock.run(() => {
 			const head = this.#words[HEAD]! >>> 0;
@@ -78,12 +82,14 @@ export class JournalRing {
 		return pushed;
 	}
 
-	/** Takes out the records that are new since the last call, oldest first. They keep their room until `release`. For one thread only. */
+	/**
+	 * Returns the records pushed since the last call, oldest first. They occupy the ring until `release`. Consumer only.
+	 */
 	drain(): Buffer[] {
 		const from = this.#drained;
 		this.#drained = Atomics.load(this.#words, HEAD);
 		const size = (this.#drained - from) >>> 0;
-		// A process that was killed in the midst of `release` has left a head before the tail.
+		// A crash in the middle of `release` can leave the head before the tail.
 		const bytes = this.#copyOut(from >>> 0, size > this.#data.length ? 0 : size);
 		const records: Buffer[] = [];
 		for (let at = 0; at < bytes.length;) {
@@ -94,24 +100,24 @@ export class JournalRing {
 		return records;
 	}
 
-	/** Frees the room of all records that were taken out. For the thread that takes them out. */
+	/** Frees the space of all drained records. Consumer only. */
 	release(): void {
 		this.#lock.run(() => {
-			// Back at the front the ring seldom uses, and keeps in memory, more than its first pages.
+			// Restarting at the front keeps only the first pages of the ring resident.
 			if (this.#words[HEAD] === this.#drained) this.#drained = Atomics.store(this.#words, HEAD, 0);
 			Atomics.store(this.#words, TAIL, this.#drained);
 		});
 	}
 
-	/** Resolves when there is something to take out. For the thread that does. */
+	/** Resolves when there are records to drain. Consumer only. */
 	async untilPushed(): Promise<void> {
 		const head = Atomics.load(this.#words, HEAD);
 		if (head === this.#drained) await Atomics.waitAsync(this.#words, HEAD, head).value;
 	}
 
 	/**
-	 * Waits until all records that were pushed before are written. For worker threads.
-	 * @returns false: not within `limitMs`
+	 * Requests a flush and blocks until all records pushed so far are written. Worker threads only.
+	 * @returns False if that takes longer than `limitMs`.
 	 */
 	untilWritten(limitMs: number): boolean {
 		const question = Atomics.add(this.#words, ASKED, 1) + 1;
@@ -126,18 +132,18 @@ export class JournalRing {
 		}
 	}
 
-	/** The last request of `untilWritten`. To be read before the records are drained. */
+	/** Sequence number of the last flush request. Read it before draining. */
 	get asked(): number {
 		return Atomics.load(this.#words, ASKED);
 	}
 
-	/** Answers all requests up to this one: the records drained since it was read are written. */
+	/** Completes all flush requests up to this one. Call once the records drained after reading it are written. */
 	written(question: number): void {
 		Atomics.store(this.#words, WRITTEN, question);
 		Atomics.notify(this.#words, WRITTEN);
 	}
 
-	/** Resolves when there is a later request than this one. For the thread that takes records out. */
+	/** Resolves when a flush later than `request` is requested. Consumer only. */
 	async untilAsked(question: number): Promise<void> {
 		await Atomics.waitAsync(this.#words, ASKED, question).value;
 	}

@@ -1,8 +1,11 @@
-/** A mutex for threads, in one word of shared memory. As a rule it is not held over system calls that may hang. */
+/**
+ * A mutex between threads in one 32-bit word of shared memory. It is normally not held across system calls that can
+ * hang.
+ */
 
 const FREE = 0;
 const HELD = 1;
-/** Held, and a thread may sleep: the release must wake one. */
+/** Held with possible waiters, one of which the release must wake. */
 const CONTENDED = 2;
 /** Most sections take a microsecond, so spin before sleeping. */
 const SPINS = 200;
@@ -13,8 +16,8 @@ export class SharedLock {
 	readonly #index: number;
 
 	/**
-	 * @param cells in shared memory, zero at first
-	 * @param index of the lock's word
+	 * @param shared Shared memory in which the mutex is initially zero.
+	 * @param index Position of the mutex in `shared`.
 	 */
 	constructor(cells: Int32Array, index: number) {
 		this.#cells = cells;

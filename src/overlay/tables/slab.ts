@@ -3,7 +3,7 @@
 const SMALLEST_SHIFT = 4;
 const LARGEST_SHIFT = 19;
 const CLASSES = LARGEST_SHIFT - SMALLEST_SHIFT + 1;
-/** Words before the arena: heads of the free lists, the bump offset, the number of blocks in use. */
+/** The header holds the heads of the free lists, the bump offset and the number of blocks in use. */
 const BUMP = CLASSES;
 const USED = CLASSES + 1;
 const HEADER_BYTES = 128;
@@ -11,14 +11,17 @@ const HEADER_BYTES = 128;
 /** Size of the largest block. */
 export const SLAB_MAX_BYTES = 1 << LARGEST_SHIFT;
 
-/** @param bytes for all blocks together; untouched memory costs nothing */
+/** Allocates a slab with `bytes` for all blocks together. Untouched memory costs nothing. */
 export const createSlabBuffer = (bytes: number): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(HEADER_BYTES + bytes);
 	new Int32Array(buffer)[BUMP] = HEADER_BYTES;
 	return buffer;
 };
 
-/** How much of the memory has ever been used. @param words its first ones */
+/**
+ * Returns how many bytes of the slab have ever been used.
+ * @param words At least the slab's header.
+ */
 export const usedSlabBytes = (words: Int32Array): number => words[BUMP]!;
 
 const classOf = (length: number): number =>
@@ -26,9 +29,9 @@ const classOf = (length: number): number =>
 const bytesOf = (sizeClass: number): number => 1 << (sizeClass + SMALLEST_SHIFT);
 
 /**
- * A block's number is its offset, a multiple of 16, with the size class (one of 16) in the low bits. Blocks keep their class for ever. When
- * the arena is used up, an empty class takes blocks of a larger one. There is no lock: callers hold the lock of the table that owns the
- * blocks.
+ * A block number is the block's offset, a multiple of 16, with one of 16 size classes in the low bits. Blocks never
+ * change class. When the arena is exhausted, an empty class borrows blocks from a larger one. Callers must hold the
+ * lock of the table that owns the slab.
  */
 export class Slab {
 	readonly #words: Int32Array;
@@ -45,9 +48,9 @@ export class Slab {
 	}
 
 	/**
-	 * Copies the bytes into a block.
-	 * @param isSparing leaves the last quarter of the memory to others
-	 * @returns its number; 0 when there is no room
+	 * Copies the bytes into a new block.
+	 * @param isLowPriority Do not use the last quarter of the arena.
+	 * @returns The block number, or 0 if there is no space.
 	 */
 	store(bytes: Uint8Array, isSparing = false): number {
 		if (bytes.length > SLAB_MAX_BYTES) return 0;
@@ -58,12 +61,13 @@ export class Slab {
 		return block;
 	}
 
-	/** A view of the first `length` bytes of a block; valid while the block is. */
+	/** Returns a view of the first `length` bytes of a block, valid until the block is freed. */
 	view(block: number, length: number): Uint8Array {
 		const at = block & ~0xf;
 		return this.#bytes.subarray(at, at + length);
 	}
 
+	/** Whether the first `length` bytes of a block equal `bytes`. */
 	equals(block: number, length: number, bytes: Uint8Array): boolean {
 		if (bytes.length !== length) return false;
 		const at = block & ~0xf;
@@ -71,6 +75,7 @@ export class Slab {
 		return true;
 	}
 
+	/** Returns a block to its free list. */
 	free(block: number): void {
 		const words = this.#words;
 		const sizeClass = block & 0xf;
@@ -79,7 +84,7 @@ export class Slab {
 		words[USED] = words[USED]! - 1;
 	}
 
-	/** @param isUsed takes only a block that was given back */
+	/** @param freeListOnly Do not extend the arena. */
 	#take(wanted: number, isUsed: boolean): number {
 		const words = this.#words;
 		let block = 0;

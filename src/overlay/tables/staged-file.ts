@@ -1,52 +1,54 @@
-/** The staged writes of one handle: the content as its writer sees it, and a log of the changes, to repeat them on the file. */
+/**
+ * The staged writes of one handle: the content as the writer sees it, and a log of changes to apply to the file later.
+ */
 import {type SetAttr} from '../../fuse/filesystem.ts';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, ftruncate, lseek, memoryFile, pread, pwrite} from '../../posix/files.ts';
 
-// The words of a slot of the staging table in shared memory.
+// Layout of a slot in the staging table, in 32-bit words.
 
 export const WORDS = 24;
 export const STATE = 0;
 export const FH = 1;
 export const LOCK = 2;
-/** Lock of the directory with the slot's number, not of the slot's handle. */
+/** Mutex for the directory whose node ID maps to this slot. Unrelated to the slot's handle. */
 export const DIRECTORY_LOCK = 3;
-/** From this word on, a slot is cleared when it is taken. */
+/** The fields from here on are cleared when the slot is allocated. */
 export const FLAGS = 4;
-/** Descriptor + 1 of the memfd with the content as the writer sees it; 0: nothing was written yet. */
+/** Descriptor + 1 of the memfd with the staged content, or 0 before the first write. */
 export const CONTENT = 5;
 /** Descriptor + 1 of the memfd with the log of changes. */
 export const LOG = 6;
-/** Bytes in the log, and how many of them the file has already. */
+/** Size of the log in bytes, and the offset up to which it has been applied. */
 const LOG_SIZE = 7;
 const LOG_DONE = 8;
 /** Counts the changes of the content. */
 const VERSION = 9;
-/** The version that the file has. */
+/** The version that the backing file has. */
 const CLEAN = 10;
-/** The version that was refused. */
+/** The version that a validator rejected. */
 const REFUSED = 11;
 /** Ids of the last writer. */
 const UID = 12;
 const GID = 13;
 const PID = 14;
-/** While an append goes to the file: where its entry ends in the log. */
+/** While an append is being applied: the end offset of its log entry. */
 const APPENDING = 15;
-/** Times that a user set after the last write: nanoseconds, and at ATIME_SEC and MTIME_SEC 64 bits of seconds. */
+/** Times set explicitly after the last write: nanoseconds here, and 64-bit seconds at ATIME_SEC and MTIME_SEC. */
 const ATIME_NSEC = 16;
 const MTIME_NSEC = 17;
 const ATIME_SEC = 18;
 const MTIME_SEC = 20;
-/** 64 bits that tell the file's content when it was to be emptied from others. */
+/** 64-bit digest of the file's content when the truncation was staged. */
 const CUT_FROM = 22;
 
 export const STATE_NONE = 0;
 export const STATE_ARMED = 1;
 
 export const FLAG = {
-	/** The open made the file. */
+	/** The open created the file. */
 	created: 1,
-	/** The file was truncated to 0: the staged content is all of it. */
+	/** The file was truncated to 0, so the staged content replaces it entirely. */
 	replaced: 2,
 	/** A user without CAP_FSETID has written. */
 	killSetIds: 4,
@@ -54,11 +56,11 @@ export const FLAG = {
 	mtime: 16,
 } as const;
 
-/** Size of the largest file that validators look at. */
+/** Maximum size of a validated file. */
 export const CONTENT_MAX_BYTES = 4 << 20;
 /** Size of the changes that one handle may collect until close(2) or fsync(2). */
 const LOG_MAX_BYTES = 16 << 20;
-/** GlusterFS gets so much in one request, and appends it in one piece (ADR-0013). */
+/** GlusterFS receives this much in one request and appends it atomically (ADR-0013). */
 const JOINED_MAX_BYTES = 120 * 1024;
 const SEEK_END = 2;
 
@@ -68,6 +70,7 @@ const TRUNCATE = 0;
 const WRITE = 1;
 const APPEND = 2;
 
+/** One change in the log. */
 export interface StagedWrite {
 	/** `truncate` sets the size to `offset`; `append` ignores it. */
 	readonly kind: 'truncate' | 'write' | 'append';
@@ -79,7 +82,7 @@ export interface StagedWrite {
 
 type Time = Exclude<SetAttr['atime'], 'now' | undefined>;
 
-/** Ids of the last writer, for making the changes on the writer's behalf later. */
+/** IDs of the last writer, under which the changes are applied later. */
 export interface Writer {
 	readonly uid: number;
 	readonly gid: number;
@@ -93,7 +96,7 @@ const put64 = (cells: Int32Array, at: number, value: bigint): void => {
 	cells[at + 1] = Number(BigInt.asIntN(32, value >> 32n));
 };
 
-/** A view of one slot. For all but the getters, the caller holds the slot's lock. */
+/** A view of one slot. Except for the getters, the caller must hold the slot's lock. */
 export class StagedFile {
 	readonly #cells: Int32Array;
 	readonly #at: number;
@@ -107,11 +110,11 @@ export class StagedFile {
 	get holds(): boolean {
 		return this.#word(CONTENT) !== 0;
 	}
-	/** Whether the file lacks staged changes. */
+	/** Whether there are staged changes that have not been applied. */
 	get dirty(): boolean {
 		return this.#word(VERSION) !== this.#word(CLEAN);
 	}
-	/** Whether the staged content was refused. */
+	/** Whether a validator rejected the current staged content. */
 	get refused(): boolean {
 		return this.dirty && this.#word(REFUSED) === this.#word(VERSION);
 	}
@@ -123,31 +126,36 @@ export class StagedFile {
 	get onlyCut(): boolean {
 		return this.replaced && this.#word(VERSION) === 1;
 	}
-	/** Whether the file is to be removed with refused content: this open made it, or `inherit` was called, and nothing was accepted since. */
+	/**
+	 * Whether to remove the file if its content is rejected: this open created it (or `inherit` was called) and nothing
+	 * has been accepted since.
+	 */
 	get created(): boolean {
 		return this.#has(FLAG.created);
 	}
-	/** A digest of the file's content when `onlyCut` became true. */
+	/** Digest of the file's content when `isTruncateOnly` became true. */
 	get cutFrom(): bigint {
 		return read64(this.#cells, this.#at + CUT_FROM);
 	}
 	set cutFrom(digest: bigint) {
 		put64(this.#cells, this.#at + CUT_FROM, digest);
 	}
+	/** Whether applying the changes must clear the set-ID bits. */
 	get killsSetIds(): boolean {
 		return this.#has(FLAG.killSetIds);
 	}
 	get writer(): Writer {
 		return {uid: this.#word(UID) >>> 0, gid: this.#word(GID) >>> 0, pid: this.#word(PID)};
 	}
+	/** Size of the staged content in bytes. */
 	get size(): number {
 		return Number(lseek(this.#word(CONTENT) - 1, 0, SEEK_END));
 	}
 
 	/**
 	 * Starts staging.
-	 * @param base the file's content
-	 * @returns 0 or a negative errno
+	 * @param base The file's current content.
+	 * @returns 0 or a negative errno.
 	 */
 	begin(base: Buffer): number {
 		for (const word of [CONTENT, LOG]) {
@@ -159,9 +167,8 @@ export class StagedFile {
 	}
 
 	/**
-	 * Repeats the staged changes on the file's new content.
-	 * @param base that content
-	 * @returns 0 or a negative errno
+	 * Reapplies the staged changes on top of the file's new content, `base`.
+	 * @returns 0 or a negative errno.
 	 */
 	rebase(base: Buffer): number {
 		const cut = ftruncate(this.#word(CONTENT) - 1, 0);
@@ -170,7 +177,11 @@ export class StagedFile {
 		return Math.min(result, 0);
 	}
 
-	/** @returns bytes written or a negative errno */
+	/**
+	 * Stages a write.
+	 * @returns The number of bytes written; -EFBIG if the content or the log would exceed its limit; another negative
+	 *   errno.
+	 */
 	write(writer: Writer, data: Buffer, offset: bigint, append: boolean, killSetIds: boolean): number {
 		const kind = append ? 'append' : 'write';
 		const end = append ? this.size + data.length : Number(offset) + data.length;
@@ -183,7 +194,10 @@ export class StagedFile {
 		return data.length;
 	}
 
-	/** @returns 0 or a negative errno */
+	/**
+	 * Stages a change of size.
+	 * @returns 0; -EFBIG if the content or the log would exceed its limit; another negative errno.
+	 */
 	truncate(writer: Writer, size: bigint): number {
 		if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
 		const change = {kind: 'truncate', offset: size, data: Buffer.alloc(0)} as const;
@@ -199,22 +213,24 @@ export class StagedFile {
 		return 0;
 	}
 
+	/** Reads staged content like pread(2). */
 	read(into: Buffer, offset: bigint): number {
 		return pread(this.#word(CONTENT) - 1, into, offset);
 	}
 
+	/** Seeks in the staged content like lseek(2). */
 	seek(offset: bigint, whence: number): bigint {
 		return lseek(this.#word(CONTENT) - 1, offset, whence);
 	}
 
-	/** The staged content. */
+	/** Returns a copy of the staged content. */
 	content(): Buffer {
 		const bytes = Buffer.alloc(this.size);
 		const count = this.read(bytes, 0n);
 		return bytes.subarray(0, Math.max(0, count));
 	}
 
-	/** The changes that the file does not have yet, in order. Neighbours are joined: other nodes are to see them together. */
+	/** Yields the unapplied changes in order. Adjacent writes are merged, so that other nodes see them together. */
 	*changes(): Generator<StagedWrite> {
 		let run: StagedWrite[] = [];
 		let bytes = 0;
@@ -255,12 +271,12 @@ export class StagedFile {
 		}
 	}
 
-	/** Marks a change as made to the file: it must not be repeated, even if the next one fails. */
+	/** Marks a change as applied, so that it is not repeated even if the next one fails. */
 	done({end}: StagedWrite): void {
 		this.#cells[this.#at + LOG_DONE] = end;
 	}
 
-	/** Runs what makes a change to the file, and notes meanwhile that an append is under way. */
+	/** Runs `apply`. An append is marked as in flight meanwhile, for crash recovery. */
 	bringing({kind, end}: StagedWrite, bring: () => number): number {
 		this.#cells[this.#at + APPENDING] = kind === 'append' ? end : 0;
 		const result = bring();
@@ -268,7 +284,10 @@ export class StagedFile {
 		return result;
 	}
 
-	/** Gives up an append that was under way when hekafsd was killed: the file may have it. @returns whether there was one */
+	/**
+	 * Skips an append that was in flight when hekafsd crashed, because the file may already have it.
+	 * @returns Whether there was one.
+	 */
 	skipInterrupted(): boolean {
 		const end = this.#word(APPENDING);
 		if (end === 0) return false;
@@ -277,7 +296,7 @@ export class StagedFile {
 		return true;
 	}
 
-	/** Times that a user set after the last write: they must be set again after the changes. */
+	/** Times set explicitly after the last write. They must be set again after the changes are applied. */
 	get times(): Pick<SetAttr, 'atime' | 'mtime'> {
 		const time = (flag: number, sec: number, nsec: number): Time | undefined =>
 			this.#has(flag) ? {sec: read64(this.#cells, this.#at + sec), nsec: this.#word(nsec)} : undefined;
@@ -287,6 +306,7 @@ export class StagedFile {
 		};
 	}
 
+	/** Records explicitly set times for `times`. */
 	noteTimes({atime, mtime}: Pick<SetAttr, 'atime' | 'mtime'>): void {
 		for (const [time, flag, sec, nsec] of [
 			[atime, FLAG.atime, ATIME_SEC, ATIME_NSEC],
@@ -301,22 +321,22 @@ export class StagedFile {
 		}
 	}
 
-	/** To be called when the mode was set after the last write: its set-id bits stay. */
+	/** Call when the mode is set after the last write, so that its set-ID bits are preserved. */
 	noteMode(): void {
 		this.#clear(FLAG.killSetIds);
 	}
 
-	/** To be called when the handle that made the file ends before this one, without accepted content. Needs no lock. */
+	/** Call when the handle that created the file closes before this one, without accepted content. Needs no lock. */
 	inherit(): void {
 		this.#set(FLAG.created);
 	}
 
-	/** Marks the staged content as refused. */
+	/** Marks the staged content as rejected. */
 	refuse(): void {
 		this.#cells[this.#at + REFUSED] = this.#word(VERSION);
 	}
 
-	/** To be called when the file has all changes. The next write starts from the file's content again. */
+	/** Call when all changes have been applied. The next write starts from the file's content again. */
 	accept(): void {
 		this.#cells[this.#at + CLEAN] = this.#word(VERSION);
 		this.#clear(FLAG.created | FLAG.replaced | FLAG.killSetIds | FLAG.atime | FLAG.mtime);

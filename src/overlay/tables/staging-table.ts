@@ -16,13 +16,15 @@ import {
 	WORDS,
 } from './staged-file.ts';
 
+/** Allocates the shared memory for `StagingTable`. */
 export const createStagingCells = (): SharedArrayBuffer =>
 	// Untouched memory costs nothing.
 	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
-/** Word of slot 0, which no handle has: the number of slots in use. */
+/** Number of slots in use, stored in slot 0, which belongs to no handle. */
 const USED = 0;
 
+/** One thread's view of the staging table. Slots are indexed like those of the handle table. */
 export class StagingTable {
 	readonly #cells: Int32Array;
 
@@ -30,14 +32,14 @@ export class StagingTable {
 		this.#cells = new Int32Array(buffer);
 	}
 
-	/** Whether any handle stages its writes. This check is all that it costs the others. */
+	/** Whether any handle stages its writes. This check is the only overhead for other handles. */
 	get any(): boolean {
 		return Atomics.load(this.#cells, USED) > 0;
 	}
 
 	/**
-	 * Stages the writes through a handle from now on.
-	 * @param created whether this open made the file
+	 * Starts staging the writes through a handle.
+	 * @param created Whether this open created the file.
 	 */
 	arm(fh: number, created: boolean): StagedFile {
 		const at = (fh & SLOT_MASK) * WORDS;
@@ -49,6 +51,7 @@ export class StagingTable {
 		return new StagedFile(this.#cells, at);
 	}
 
+	/** Returns the handle's slot, or undefined if it does not stage its writes. */
 	of(fh: number): StagedFile | undefined {
 		if (!this.any) return undefined;
 		const at = (fh & SLOT_MASK) * WORDS;
@@ -68,31 +71,32 @@ export class StagingTable {
 	}
 
 	/**
-	 * Runs the section with the slot's lock held. Unlike other locks, this one is held while a validator runs: only users of the same
-	 * handle wait for it.
+	 * Runs `section` with the slot's lock held. Unlike other shared locks, this one is held while a validator runs. Only
+	 * users of the same handle wait for it.
 	 */
 	locked<T>(fh: number, section: () => T): T {
 		return new SharedLock(this.#cells, (fh & SLOT_MASK) * WORDS + LOCK).run(section);
 	}
 
 	/**
-	 * Runs the section while no other thread replaces or removes a validated file of that directory, or begins to stage writes to one. Who
-	 * holds the lock of a slot must not call this.
+	 * Runs `section` while no other thread replaces, removes or starts staging a validated file in the directory. Must
+	 * not be called with a slot's lock held.
 	 */
 	lockedIn<T>(directory: number, section: () => T): T {
 		return new SharedLock(this.#cells, (directory & SLOT_MASK) * WORDS + DIRECTORY_LOCK).run(section);
 	}
 }
 
-// Writes that wait for a validator, as one process leaves them to the next. Their content lies in memory files, which are descriptors.
-
+/**
+ * Serialized form of a slot, for the next hekafsd. The content itself is in memfds, whose descriptors are inherited.
+ */
 export interface StagedRecord {
 	readonly fh: number;
-	/** Of its slot. */
+	/** The raw slot. */
 	readonly words: readonly number[];
 }
 
-/** @param handles those that are open. Nobody may use the table meanwhile */
+/** Serializes the slots of the given open handles. The table must not be in use. */
 export const stagedRecordsOf = (
 	buffer: SharedArrayBuffer,
 	handles: ReadonlyArray<{readonly fh: number}>,
@@ -106,7 +110,7 @@ export const stagedRecordsOf = (
 	});
 };
 
-/** Takes them over. To be called first of all. */
+/** Restores saved slots into an unused table. */
 export const fillStaging = (buffer: SharedArrayBuffer, records: readonly StagedRecord[]): void => {
 	const cells = new Int32Array(buffer);
 	for (const {fh, words} of records) {
@@ -118,19 +122,24 @@ export const fillStaging = (buffer: SharedArrayBuffer, records: readonly StagedR
 	}
 };
 
-/** A slot has a descriptor plus 1. */
+/** The fields that hold a descriptor + 1. */
 const FILES = [CONTENT, LOG];
 
+/** Lists the memfds of a saved slot. */
 export const descriptorsOfStaged = ({words}: StagedRecord): readonly number[] =>
 	FILES.flatMap(word => (words[word] === 0 ? [] : [words[word]! - 1]));
 
-/** @param take gets a descriptor of the other process, returns one of this one. Throws when one can't be had: the content would be lost */
+/**
+ * Translates the memfds in a slot of another process.
+ * @param duplicate Maps a descriptor of that process to a local one, or returns a negative errno.
+ * @throws Error if a descriptor cannot be duplicated, because the content would be lost.
+ */
 export const withStagedDescriptors = (record: StagedRecord, take: (fd: number) => number): StagedRecord => {
 	const words = [...record.words];
 	for (const word of FILES) {
 		if (words[word] === 0) continue;
 		const fd = take(words[word]! - 1);
-		if (fd < 0) throw new Error(`content that waits for a validator can't be had: errno ${-fd}`);
+		if (fd < 0) throw new Error(`cannot take over content that awaits validation: errno ${-fd}`);
 		words[word] = fd + 1;
 	}
 	return {...record, words};

@@ -1,27 +1,30 @@
-/** The texts of the sentinel files in shared memory. One thread writes, all threads read, and none waits. */
+/** The content of the sentinel files in shared memory. One thread writes, all threads read, and none blocks. */
 const SEQUENCE = 0;
 const ACTIVE = 1;
 const HEADER_WORDS = 16;
-/** Per text: offset, length, time of the last change in seconds (two words) and nanoseconds. */
+/** Each row holds the offset, the length, and the time of the last change in seconds and milliseconds. */
 const ROW_WORDS = 8;
 
-/** All texts together, in bytes. */
+/** Maximum size of all texts together. */
 export const BOARD_MAX_BYTES = 1 << 20;
 
 const halfBytes = (rows: number): number => rows * ROW_WORDS * Int32Array.BYTES_PER_ELEMENT + BOARD_MAX_BYTES;
 
+/** Allocates a status buffer for `rows` texts. */
 export const createBoardBuffer = (rows: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_WORDS * Int32Array.BYTES_PER_ELEMENT + 2 * halfBytes(rows));
 
+/** The content of one sentinel. */
 export interface BoardText {
 	readonly text: Buffer;
-	/** When the text last changed; 0 before the first. */
+	/** When the text last changed, in ms since the Unix epoch, or 0 if it was never published. */
 	readonly changedMs: number;
 }
 
 /**
- * Two halves: the writer fills the one that is not in use, then switches. The sequence number grows with each switch, *before* the writer
- * touches the other half again, so a reader that finds the number unchanged has read a consistent half.
+ * A double buffer with a sequence counter. The writer fills the inactive half and then flips. The counter increases on
+ * each flip, before the writer touches the other half again, so a reader that sees it unchanged has read consistent
+ * data.
  */
 export class Board {
 	readonly #words: Int32Array;
@@ -34,7 +37,7 @@ export class Board {
 		this.#rows = rows;
 	}
 
-	/** Cuts the longest ones when the texts together pass BOARD_MAX_BYTES. */
+	/** Replaces all texts. Truncates the longest ones if together they exceed STATUS_MAX_BYTES. */
 	publish(texts: readonly string[], nowMs: number = Date.now()): void {
 		const encoded = Array.from({length: this.#rows}, (_, row) => Buffer.from(texts[row] ?? ''));
 		const lengths = encoded.map(text => text.length);
@@ -62,7 +65,7 @@ export class Board {
 		Atomics.add(this.#words, SEQUENCE, 1);
 	}
 
-	/** A copy of one text. */
+	/** Returns a copy of one text. */
 	read(row: number): BoardText {
 		return this.#undisturbed(at => {
 			const offset = this.#words[at]!;
@@ -73,7 +76,7 @@ export class Board {
 		}, row);
 	}
 
-	/** Length in bytes and time of the last change, without the copy. */
+	/** Returns a text's length in bytes and its modification time, without copying it. */
 	describe(row: number): {readonly length: number; readonly changedMs: number} {
 		return this.#undisturbed(at => ({length: this.#words[at + 1]!, changedMs: this.#changedMs(at)}), row);
 	}
@@ -86,7 +89,7 @@ export class Board {
 		return HEADER_WORDS * Int32Array.BYTES_PER_ELEMENT + half * halfBytes(this.#rows);
 	}
 
-	/** Repeats `read` until no switch happened during it; the writer switches a few times a second at most. */
+	/** Repeats `read` until no flip happens during it. The writer flips at most a few times per second. */
 	#undisturbed<T>(read: (at: number) => T, row: number): T {
 		for (;;) {
 			const sequence = Atomics.load(this.#words, SEQUENCE);

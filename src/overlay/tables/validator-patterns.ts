@@ -1,15 +1,17 @@
-/** The patterns of paths that are validated, in shared memory: the main thread writes them, all threads read them. */
+/** The validators' path patterns in shared memory. The main thread writes them and all threads read them. */
 import {matcherOf} from '../../util/globs.ts';
 
 const SEQUENCE = 0;
 const LENGTH = 1;
 const HEADER_BYTES = 8;
-/** Far more than all patterns of all plugins may have. */
+/** Far above the combined limit for all plugins. */
 const TEXT_MAX_BYTES = 1 << 20;
 
+/** Allocates the shared memory for `ValidatorPatterns`. */
 export const createRulesBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HEADER_BYTES + TEXT_MAX_BYTES);
 
+/** One thread's view of the patterns, protected by a seqlock and compiled on first use. */
 export class CommitRules {
 	readonly #words: Int32Array;
 	readonly #text: Uint8Array;
@@ -33,10 +35,15 @@ export class CommitRules {
 		return text === '' ? [] : text.split('\n');
 	}
 
-	/** Main thread. @param patterns as src/util/globs.ts takes them; none: no file is validated */
+	/**
+	 * Replaces the patterns. Main thread only.
+	 * @param patterns Globs as in src/util/globs.ts. An empty list disables validation.
+	 * @throws RangeError if they exceed TEXT_MAX_BYTES.
+	 */
 	publish(patterns: readonly string[]): void {
 		const text = Buffer.from(patterns.join('\n'));
-		if (text.length > TEXT_MAX_BYTES) throw new RangeError(`patterns of ${text.length} bytes`);
+		if (text.length > TEXT_MAX_BYTES)
+			throw new RangeError(`validator patterns are too large: ${text.length} bytes`);
 		// Odd during the write: a reader that sees it reads again.
 		Atomics.add(this.#words, SEQUENCE, 1);
 		this.#text.set(text);
@@ -44,7 +51,7 @@ export class CommitRules {
 		Atomics.add(this.#words, SEQUENCE, 1);
 	}
 
-	/** @param path from the root; null matches nothing */
+	/** Whether a path relative to the root is validated. Null matches nothing. */
 	match(path: Buffer | null): boolean {
 		if (path === null || !this.any) return false;
 		this.#renew();

@@ -1,4 +1,4 @@
-/** Counts the writes through each open handle in shared memory. Together they make one record of the journal. */
+/** Counts the writes through each open handle in shared memory, so that they become a single journal record. */
 import {msSince, steadyMs} from '../../util/steady-clock.ts';
 import {HANDLES_MAX, SLOT_MASK} from './handle-layout.ts';
 
@@ -14,6 +14,7 @@ const BYTES_64 = 2;
 /** A handle that stays open gets a record when its first unrecorded write is this old. */
 const OPEN_HANDLE_MS = 5000;
 
+/** Allocates the shared memory for `WriteCounts`. */
 export const createWriteCounts = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(HANDLES_MAX * WORDS * Int32Array.BYTES_PER_ELEMENT);
 
@@ -22,12 +23,13 @@ interface WritingProcess {
 	readonly pid: number;
 }
 
-/** The caller is that of the first write: another process may close the handle. */
+/** Accumulated writes. The IDs are those of the first writer, since another process may close the handle. */
 export interface Writes extends WritingProcess {
 	readonly count: number;
 	readonly bytes: number;
 }
 
+/** One thread's lock-free view of the counters. */
 export class WriteCounts {
 	readonly #words: Int32Array;
 	readonly #bytes: BigInt64Array;
@@ -37,13 +39,16 @@ export class WriteCounts {
 		this.#bytes = new BigInt64Array(buffer);
 	}
 
-	/** @returns whether a record is due although the handle is still open */
+	/**
+	 * Counts one write.
+	 * @returns Whether a record is due although the handle is still open.
+	 */
 	add(fh: number, bytes: number, caller: WritingProcess): boolean {
 		const at = (fh & SLOT_MASK) * WORDS;
 		const words = this.#words;
 		Atomics.add(this.#bytes, at / 2 + BYTES_64, BigInt(bytes));
 		const isFirst = Atomics.load(words, at + COUNT) === 0;
-		// Before it is counted: another thread may take the writes at once.
+		// Store the writer before counting, because another thread may take the writes immediately.
 		if (isFirst) this.#begin(at, caller);
 		if (Atomics.add(words, at + COUNT, 1) > 0)
 			return msSince(Atomics.load(words, at + SINCE)) >= OPEN_HANDLE_MS;
@@ -58,7 +63,7 @@ export class WriteCounts {
 		Atomics.store(this.#words, at + SINCE, steadyMs());
 	}
 
-	/** Returns the writes since the last call, and resets the counts. Of several threads, one gets them. */
+	/** Returns and resets the writes since the last call. Only one of several concurrent callers gets them. */
 	take(fh: number): Writes | undefined {
 		const at = (fh & SLOT_MASK) * WORDS;
 		const count = Atomics.exchange(this.#words, at + COUNT, 0);

@@ -1,4 +1,4 @@
-/** Reads whole files of the backing for validators: by handle, by node, or all below a name that is about to move. */
+/** Reads whole backing files for validators: by handle, by inode, or all files below a name that is being renamed. */
 import {readdirSync} from 'node:fs';
 import {ERRNO} from '../../posix/errno.ts';
 import {close, O, openat, pread} from '../../posix/files.ts';
@@ -13,21 +13,23 @@ import {CONTENT_MAX_BYTES} from '../tables/staged-file.ts';
 
 const SLASH = Buffer.from('/');
 /**
- * Most files and directories that a rename may move while there are validators. A larger tree gives EXDEV, so mv(1) copies it file by file.
+ * Maximum number of entries that a rename may move while validators exist. A larger tree yields EXDEV, so mv(1) copies
+ * it file by file.
  */
 const MOVED_MAX = 4096;
 const DEPTH_MAX = 64;
 
+/** A file that a rename would move to a validated path. */
 export interface FoundFile {
-	/** Path below the name that moves, with a leading slash; empty for the file itself. */
+	/** Path below the renamed name, with a leading slash. Empty for the renamed file itself. */
 	readonly suffix: Buffer;
 	readonly content: Buffer;
 }
 
 /**
- * Reads the whole file.
- * @param fresh whether to ask the servers for its size, which another node may just have changed
- * @returns -EFBIG when it is too large for validators
+ * Reads a whole file.
+ * @param fresh Query the servers for the size, which another node may just have changed.
+ * @returns The content; -EFBIG if it is too large to validate; another negative errno.
  */
 const readWhole = (fd: number, fresh: boolean): Buffer | number => {
 	const statx = Buffer.alloc(STATX_SIZE);
@@ -35,7 +37,7 @@ const readWhole = (fd: number, fresh: boolean): Buffer | number => {
 	if (result < 0) return result;
 	const size = statx.readBigUInt64LE(STATX.size);
 	if (size > BigInt(CONTENT_MAX_BYTES)) return -ERRNO.EFBIG;
-	// One byte more, for a file that grows meanwhile: this much is validated now, and all of it at the writer's close(2).
+	// One extra byte, in case the file is growing. This much is validated now, and the rest on the writer's close(2).
 	const bytes = Buffer.alloc(Number(size) + 1);
 	let length = 0;
 	for (;;) {
@@ -56,6 +58,10 @@ const readAnew = (fd: number, fresh = false): Buffer | number => {
 	return content;
 };
 
+/**
+ * Reads file content from the mount, never from the mirror. Methods return -EFBIG for a file that is too large to
+ * validate.
+ */
 export class Sources {
 	readonly #guard: Guard;
 	readonly #nodes: Nodes;
@@ -67,20 +73,22 @@ export class Sources {
 		this.#bindings = bindings;
 	}
 
+	/** Returns the content of a handle's backing file, or a negative errno. */
 	ofHandle(fh: number): Buffer | number {
 		return this.#guard.readForChange(generation =>
 			this.#bindings.withHandle(fh, generation, ({fd}) => readAnew(fd, true)),
 		);
 	}
 
+	/** Returns the content of an inode, or a negative errno. */
 	ofNode(nodeid: number): Buffer | number {
 		return this.#guard.readForChange(generation => this.#nodes.withFile(nodeid, generation, readAnew));
 	}
 
 	/**
-	 * Reads the file at a name, or the files below the directory there. Does not follow symbolic links.
-	 * @param wanted whether to read the file with that suffix
-	 * @returns -ENOENT when the name is free, -EXDEV when there is too much below it
+	 * Reads the file at a name or, for a directory, the files below it. Does not follow symbolic links.
+	 * @param wanted Selects files by their `FoundFile.suffix`.
+	 * @returns The files; -ENOENT if the name does not exist; -EXDEV if the tree is too large; another negative errno.
 	 */
 	below(parent: number, name: Buffer, wanted: (suffix: Buffer) => boolean): FoundFile[] | number {
 		return this.#guard.readForChange(generation =>
@@ -110,7 +118,7 @@ class Walk {
 	enter(directory: number, name: Buffer, suffix: Buffer, depth: number): number {
 		if (++this.#entries > MOVED_MAX || depth > DEPTH_MAX) return -ERRNO.EXDEV;
 		const fd = openat(directory, name, O.PATH | O.NOFOLLOW | O.CLOEXEC);
-		// A file that is only denied would move without having been checked.
+		// After a spurious ENOENT the file would be moved without validation.
 		if (fd < 0) return this.#nodes.confirmed(fd, directory, name);
 		const result = this.#look(fd, suffix, depth);
 		close(fd);
@@ -134,7 +142,7 @@ class Walk {
 		try {
 			names = readdirSync(`/proc/self/fd/${fd}`, {encoding: 'buffer'});
 		} catch (error) {
-			// Errors of Node.js carry the negative errno.
+			// Node.js errors carry the negative errno.
 			return (error as {readonly errno?: number}).errno ?? -ERRNO.EIO;
 		}
 		for (const name of names) {

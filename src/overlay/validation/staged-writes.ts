@@ -1,4 +1,4 @@
-/** Stages content that is written to a validated file: keeps it aside, has it validated, then writes it to the file. */
+/** Stages writes to validated files, has the result validated, and then applies it to the file. */
 import {createHash} from 'node:crypto';
 import {type Caller, type FilesystemOps} from '../../fuse/filesystem.ts';
 import {ERRNO} from '../../posix/errno.ts';
@@ -14,6 +14,7 @@ import {type Sources} from './read-content.ts';
 import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
+/** Dependencies of `StagedWrites`. */
 export interface CommittingParts {
 	readonly ops: FilesystemOps;
 	readonly staging: StagingTable;
@@ -25,6 +26,7 @@ export interface CommittingParts {
 	readonly guard: Pick<Guard, 'isCompleting'>;
 }
 
+/** Manages staged content from the first write through validation to commit or discard. */
 export class Committing {
 	readonly #p: CommittingParts;
 
@@ -37,25 +39,26 @@ export class Committing {
 		return this.#p.rules.any;
 	}
 
-	/** Path from the root; null when it is not known. */
+	/** Returns the path relative to the root, or null if it is unknown. */
 	pathOf(where: Where): Buffer | null {
 		return pathOf(this.#p.inodes, where);
 	}
 
+	/** Whether a validator applies to the path. */
 	matches(path: Buffer): boolean {
 		return this.#p.rules.match(path);
 	}
 
-	/** @returns the path if the file is validated */
+	/** Returns the file's path if a validator applies to it. */
 	matched(where: Where): Buffer | undefined {
 		const path = this.any ? this.pathOf(where) : null;
 		return path !== null && this.matches(path) ? path : undefined;
 	}
 
 	/**
-	 * Stages the writes through a handle from now on.
-	 * @param created whether this open made the file
-	 * @returns 0; -ESTALE: the file was made for refused content and is removed, so the kernel must look its name up again
+	 * Starts staging the writes through a handle.
+	 * @param created Whether this open created the file.
+	 * @returns 0, or -ESTALE if the file has been discarded, which makes the kernel repeat the lookup.
 	 */
 	arm(nodeid: number, fh: number, created: boolean): number {
 		const {staging, inodes} = this.#p;
@@ -66,12 +69,16 @@ export class Committing {
 		});
 	}
 
-	/** Whether the file was made for refused content and is removed, which the kernel may not know yet. */
+	/** Whether the file was created for rejected content and has been removed. The kernel may still have its dentry. */
 	isDiscarded(nodeid: number): boolean {
 		return this.#p.inodes.isDiscarded(nodeid);
 	}
 
-	/** Changes the staged content, which begins as a copy of the file's, or empty. @returns the result of `change`, or a negative errno */
+	/**
+	 * Modifies the staged content.
+	 * @param empty If nothing is staged yet, start from an empty file instead of the current content.
+	 * @returns The result of `change`, or a negative errno.
+	 */
 	change(fh: number, change: (staged: StagedFile) => number, empty = false): number {
 		return this.#p.staging.locked(fh, () => {
 			const staged = this.#p.staging.of(fh);
@@ -93,7 +100,7 @@ export class Committing {
 		});
 	}
 
-	/** @returns what tells the file's content from others, 0 for all that are too large; or a negative errno */
+	/** Returns a 64-bit digest of the file's content (0 for any oversized file), or a negative errno. */
 	#digest(fh: number): bigint | number {
 		const content = this.#p.sources.ofHandle(fh);
 		if (content === -ERRNO.EFBIG) return 0n;
@@ -102,10 +109,11 @@ export class Committing {
 	}
 
 	/**
-	 * Has the staged content validated, and writes it to the file.
-	 * @param more whether the client may write more: a shell closes one descriptor of a file before it writes through the other. A file that
-	 * was only truncated keeps its content until then, in case the new one is refused
-	 * @returns 0: written, or nothing was staged; -EINVAL: refused, and still staged; or another negative errno
+	 * Validates the staged content and writes it to the file.
+	 * @param mayWriteMore Whether more writes may follow, as when a shell closes one duplicate descriptor before writing
+	 *   through the other. A bare truncation is then deferred, so that the old content survives a rejection.
+	 * @returns 0 if committed or nothing was staged; -EINVAL if rejected, in which case the content stays staged;
+	 *   another negative errno.
 	 */
 	commit(caller: Caller, nodeid: number, fh: number, more = false): number {
 		const {staging} = this.#p;
@@ -120,13 +128,17 @@ export class Committing {
 			const digest = staged.onlyCut ? this.#digest(fh) : undefined;
 			if (typeof digest === 'number') return digest;
 			if (digest === undefined || digest === staged.cutFrom) return this.#bring(staged, caller, nodeid, fh);
-			// Others have saved the file since. Had it been emptied when it was opened, their content would be there, too.
+			// Another client has saved the file since. Had the truncation happened at open, that content would have survived
+			// too.
 			staged.accept();
 			return 0;
 		});
 	}
 
-	/** Ends the handle: commits what is left, and discards refused content, with the file if it was made for that content. */
+	/**
+	 * Call on RELEASE. Commits what remains and discards rejected content, along with the file if it was created for
+	 * that content.
+	 */
 	end(caller: Caller, nodeid: number, fh: number): void {
 		const {staging, asking} = this.#p;
 		this.commit(caller, nodeid, fh);
@@ -139,9 +151,9 @@ export class Committing {
 	}
 
 	/**
-	 * Removes the file that was made for refused content, unless others have it open for writing: what they write is staged, so the file is
-	 * empty until they close it. The last of them removes it, if its content is refused as well.
-	 * @returns as `#removeEmpty`
+	 * Removes a file that was created for rejected content, unless other handles have it open for writing. Their writes
+	 * are staged, so the file stays empty until they close. The last one removes it if its content is rejected too.
+	 * @returns See `#removeEmpty`.
 	 */
 	#discard(caller: Caller, nodeid: number, fh: number): Dentry | undefined {
 		const {staging, handles} = this.#p;
@@ -150,7 +162,7 @@ export class Committing {
 		return others.length > 0 ? undefined : this.#removeEmpty(caller, nodeid);
 	}
 
-	/** Runs the section while nobody else on this node removes or replaces the file, or opens it for writing. */
+	/** Runs `section` while no other thread removes or replaces the file or opens it for writing. */
 	#lockedNames<T>(nodeid: number, section: () => T): T {
 		const {staging, inodes} = this.#p;
 		return staging.lockedIn(inodes.placeOf(nodeid)?.parent ?? nodeid, section);
@@ -183,7 +195,9 @@ export class Committing {
 		}
 	}
 
-	/** Writes the staged content to the file. @returns 0 or a negative errno; the next call goes on where this one failed */
+	/**
+	 * Writes the staged content to the file. Returns 0 or a negative errno; the next call resumes where this one failed.
+	 */
 	#writeAll(staged: StagedFile, caller: Caller, nodeid: number, fh: number): number {
 		const {ops, asking} = this.#p;
 		const {writer, times} = staged;
@@ -201,7 +215,7 @@ export class Committing {
 		return 0;
 	}
 
-	/** Writes first and truncates then: readers never find a growing content without its end. */
+	/** Writes before truncating, so that readers never see a prefix of content that has grown. */
 	#replace(staged: StagedFile, as: Caller, nodeid: number, fh: number): number {
 		const {ops} = this.#p;
 		const content = staged.content();
@@ -228,7 +242,8 @@ export class Committing {
 					kind === 'truncate'
 						? this.#cut(as, nodeid, fh, offset, kill)
 						: this.#write(as, nodeid, fh, {data, offset, flags, kill});
-				// If the answer to an append was lost, the file may have it, and a repetition would double it. The writer gets the error.
+				// If the reply to an append was lost, the file may have it, and a retry would duplicate it. The writer gets
+				// the error.
 				if (brought === 0 || (kind === 'append' && isLost(brought))) staged.done(change);
 				return brought;
 			});
@@ -251,7 +266,7 @@ export class Committing {
 		for (let at = 0; at < data.length;) {
 			const rest = data.subarray(at);
 			const written = this.#p.ops.write(as, nodeid, fh, offset + BigInt(at), flags, rest, kill);
-			// A part that was appended must not be appended again: to `#repeat` this is a lost answer.
+			// A partial append must not be repeated, so `#applyLog` must treat this as a lost reply.
 			if (written < 0) return at > 0 && (flags & O.APPEND) !== 0 ? -ERRNO.EIO : written;
 			at += written;
 		}
@@ -259,8 +274,9 @@ export class Committing {
 	}
 
 	/**
-	 * Removes the file if it is still empty and has its name: another client may have written to it or replaced it.
-	 * @returns where it was; undefined: it was not removed
+	 * Removes the file if it is still empty and still has its name. Another client may have written to it or replaced
+	 * it.
+	 * @returns The removed dentry, or undefined if nothing was removed.
 	 */
 	#removeEmpty(caller: Caller, nodeid: number): Dentry | undefined {
 		const {ops, inodes} = this.#p;
@@ -271,7 +287,7 @@ export class Committing {
 		const empty = found.nodeid === nodeid && found.statx.readBigUInt64LE(STATX.size) === 0n;
 		ops.forget(found.nodeid, 1);
 		if (!empty) return undefined;
-		// Before it is removed: until the kernel has heard of it, clients may open the file that is gone, and lose what they write.
+		// Mark it first. Until the kernel is notified, clients could open the removed file and lose their writes.
 		inodes.discard(nodeid);
 		return ops.unlink(caller, place.parent, place.name) === 0 ? place : undefined;
 	}

@@ -1,28 +1,35 @@
-/** A worker thread asks the main thread to validate a file's new content, waits for the answer, and reports what became of the content. */
+/**
+ * The validation protocol between worker threads and the main thread. A worker submits new content, blocks for the
+ * result, and reports the outcome.
+ */
 import {type Notifier} from '../../fuse/notifier.ts';
 import {ERRNO} from '../../posix/errno.ts';
 
 /** A file's new content, to be validated. */
 export interface CommitRequest {
-	/** From the root. */
+	/** Relative to the root. */
 	readonly path: Uint8Array;
 	readonly content: Uint8Array;
-	/** Of the writer. */
+	/** UID of the writer. */
 	readonly uid: number;
-	/** The handle through which the content was written; undefined: the file gets a new name. */
+	/**
+	 * Handle through which the content was written. Undefined if the change does not go through a handle, as in a
+	 * rename.
+	 */
 	readonly fh: number | undefined;
 }
 
+/** A message from a worker to the main thread. The reply, if any, is stored in `replyBuffer`. */
 export type ValidationMessage =
 	| {readonly kind: 'check'; readonly cell: SharedArrayBuffer; readonly request: CommitRequest}
-	/** The file has the new content, or the content was refused. In both cases the kernel must drop its cache of the node. */
+	/** The new content was committed or rejected. Either way, the kernel's cache of the inode must be invalidated. */
 	| {
 			readonly kind: 'committed' | 'refused';
 			readonly cell: SharedArrayBuffer;
 			readonly nodeid: number;
 			readonly fh: number;
 	  }
-	/** Refused content of the handle is discarded, and with it the file if it was made for that content. */
+	/** The handle's rejected content was discarded, along with the file if it was created for that content. */
 	| {
 			readonly kind: 'dropped';
 			readonly fh: number;
@@ -36,6 +43,7 @@ const KINDS = new Set<unknown>([
 	'dropped',
 ] satisfies ValidationMessage['kind'][]);
 
+/** Distinguishes validation messages from other worker messages. */
 export const isValidationMessage = (message: unknown): message is ValidationMessage =>
 	typeof message === 'object' && message !== null && 'kind' in message && KINDS.has(message.kind);
 
@@ -43,46 +51,56 @@ const WAITING = 0;
 const ACCEPTED = 1;
 const REFUSED = 2;
 
-/** The main thread limits the validators' time itself. This limit is for a main thread that is too busy to do so. */
+/** The main thread enforces the validator timeout. This limit only applies if the main thread itself is stalled. */
 const ANSWER_MAX_MS = 9000;
-/** For dropping pages. If it is too short, the kernel asks for the attributes again, and drops the pages itself if these differ. */
+/**
+ * Wait for a page cache invalidation. After a timeout, the kernel still refetches the attributes and drops the pages
+ * if they differ.
+ */
 const DROP_MAX_MS = 1000;
 
-/** Main thread: wakes the thread that asked. */
+/** Stores the result and wakes the waiting worker. Main thread only. */
 export const answer = (cell: SharedArrayBuffer, accepted: boolean): void => {
 	const cells = new Int32Array(cell);
 	Atomics.store(cells, 0, accepted ? ACCEPTED : REFUSED);
 	Atomics.notify(cells, 0);
 };
 
+/** The worker's side of the protocol. */
 export class Asking {
 	readonly #post: (message: ValidationMessage) => void;
 	readonly #dropAttributes: (nodeid: number) => void;
 
-	/** @param dropAttributes makes the kernel drop a file's attributes; never blocks */
+	/** @param invalidateAttributes Invalidates the kernel's cached attributes of an inode. Must not block. */
 	constructor(post: (message: ValidationMessage) => void, dropAttributes: (nodeid: number) => void) {
 		this.#post = post;
 		this.#dropAttributes = dropAttributes;
 	}
 
-	/** @returns 0: accepted; -EINVAL: refused; -ETIMEDOUT: there was no answer */
+	/**
+	 * Blocks until the validators have checked the content.
+	 * @returns 0 if accepted, -EINVAL if rejected, or -ETIMEDOUT.
+	 */
 	check(request: CommitRequest): number {
 		const result = this.#ask(cell => ({kind: 'check', cell, request}), ANSWER_MAX_MS);
 		return result === ACCEPTED ? 0 : result === REFUSED ? -ERRNO.EINVAL : -ERRNO.ETIMEDOUT;
 	}
 
-	/** After it returns, readers get all of the new content, even if the main thread is late. */
+	/** Reports a commit. Once this returns, readers see all of the new content, even if the main thread is slow. */
 	committed(nodeid: number, fh: number): void {
 		this.#dropAttributes(nodeid);
 		this.#ask(cell => ({kind: 'committed', cell, nodeid, fh}), DROP_MAX_MS);
 	}
 
-	/** Makes the kernel drop refused content, which a memory map leaves in the page cache. */
+	/** Makes the kernel drop rejected content, which a memory map leaves in the page cache. */
 	refused(nodeid: number, fh: number): void {
 		this.#ask(cell => ({kind: 'refused', cell, nodeid, fh}), DROP_MAX_MS);
 	}
 
-	/** @param removed where the file was, if it was removed */
+	/**
+	 * Reports that rejected content was discarded.
+	 * @param removed The file's dentry, if the file was removed too.
+	 */
 	dropped(fh: number, removed: Extract<ValidationMessage, {readonly kind: 'dropped'}>['removed']): void {
 		// Copied, since the name's memory is reused.
 		const place = removed && {parent: removed.parent, name: Uint8Array.from(removed.name)};
@@ -98,20 +116,19 @@ export class Asking {
 	}
 }
 
-// The main thread's side: passes new content to the validators, and makes the kernel drop changed files and names.
-
 /** Decides whether new content is accepted; implemented in src/plugins/. */
 export interface Validation {
-	/** The files that are looked at from the first request on, as `Overlay.validate` takes them. */
+	/** Initial path patterns, as for `Overlay.validate`. */
 	readonly patterns: readonly string[];
-	/** @returns whether the content is accepted, within seconds; never rejects */
+	/** Resolves within seconds to whether the content is accepted. Never rejects. */
 	check(request: CommitRequest): Promise<boolean>;
-	/** The file has the content written through the handle, which may have been refused before. */
+	/** Called when a handle's content has been written to the file, possibly after an earlier rejection. */
 	committed(fh: number): void;
-	/** The refused content of the handle was dropped. */
+	/** Called when a handle's rejected content has been discarded. */
 	dropped(fh: number): void;
 }
 
+/** The main thread's side of the protocol. Passes content to the validators and invalidates the kernel's caches. */
 export class ValidationDesk {
 	readonly #validation: Validation;
 	#notifier: Notifier | undefined;
@@ -120,11 +137,12 @@ export class ValidationDesk {
 		this.#validation = validation;
 	}
 
-	/** To be called once the filesystem is mounted. */
+	/** Call once the filesystem is mounted. */
 	notifyBy(notifier: Notifier): void {
 		this.#notifier = notifier;
 	}
 
+	/** Handles a message from a worker. */
 	take(message: ValidationMessage): void {
 		if (message.kind === 'check')
 			void this.#validation.check(message.request).then(accepted => answer(message.cell, accepted));

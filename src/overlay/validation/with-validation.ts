@@ -1,6 +1,6 @@
 /**
- * Files that validators look at: what is written to them is kept aside and reaches the backing, and with it the other nodes,
- * when it was accepted: at close(2), fsync(2), or when a lock is given back (docs/adr/0035-validators.md).
+ * The validation stage. Writes to validated files are staged, and reach the backing and other nodes only once
+ * accepted: on close(2), fsync(2) or unlock (ADR-0035).
  */
 import {type Caller, type FilesystemOps, type SetAttr} from '../../fuse/filesystem.ts';
 import {FOPEN} from '../../fuse/wire/abi.ts';
@@ -20,14 +20,13 @@ import {type Sources} from './read-content.ts';
 import {type StagedFile} from '../tables/staged-file.ts';
 import {type StagingTable} from '../tables/staging-table.ts';
 
-// RENAME, LINK, MKNOD of validated paths: the content is validated before it gets the name.
-
 /**
- * How long the files below a directory that moves may be checked. Well below the default deadline of changes, after which the client gets an
- * error, but the directory moves all the same.
+ * Time limit for validating the files in a renamed directory. Well below the default write deadline, after which the
+ * client would get an error although the rename still happens.
  */
 const MOVE_CHECKED_MS = 4000;
 
+/** RENAME, LINK and MKNOD validate the content before it gets a validated name. */
 const validatedNames = (
 	ops: FilesystemOps,
 	{committing, sources, asking, guard, handles, staging}: ValidationParts,
@@ -41,9 +40,9 @@ const validatedNames = (
 	};
 
 	/**
-	 * Validates the file that moves, or the files below a directory that moves.
-	 * @param endMs by performance.now()
-	 * @returns 0 or a negative errno; -EXDEV when a directory takes longer, so mv(1) copies it file by file
+	 * Validates a renamed file, or the files below a renamed directory.
+	 * @param endMs Deadline, from performance.now().
+	 * @returns 0 or a negative errno. -EXDEV if a directory takes too long, so that mv(1) copies it file by file.
 	 */
 	const checkMove = (caller: Caller, from: Dentry, to: Dentry, endMs: number): number => {
 		const target = committing.pathOf({nodeid: to.parent, name: to.name});
@@ -87,7 +86,8 @@ const validatedNames = (
 			}
 			const run = (): ReturnType<FilesystemOps['rename']> =>
 				ops.rename(caller, parent, name, newParent, newName, flags);
-			// The file that is replaced may be about to be removed with its refused content: that must not hit the one that comes in its place.
+			// The target may be about to be discarded with its rejected content. That removal must not hit the file that
+			// replaces it.
 			const replaces = staging.any && committing.matched({nodeid: newParent, name: newName}) !== undefined;
 			return replaces ? staging.lockedIn(newParent, run) : run();
 		},
@@ -115,6 +115,7 @@ const validatedNames = (
 	};
 };
 
+/** Dependencies of `withValidation`. */
 export interface ValidationParts {
 	readonly staging: StagingTable;
 	readonly committing: Committing;
@@ -124,7 +125,7 @@ export interface ValidationParts {
 	readonly handles: Pick<HandleTable, 'writersOf'>;
 }
 
-/** FALLOC_FL_KEEP_SIZE: room alone, which nothing here needs. */
+/** FALLOC_FL_KEEP_SIZE only reserves space, which staged content does not need. */
 const KEEP_SIZE = 1;
 
 const isPast = (result: unknown): boolean => typeof result === 'number' && result < 0;
@@ -132,7 +133,7 @@ const isPast = (result: unknown): boolean => typeof result === 'number' && resul
 const opening = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
 	const {staging, committing, guard} = parts;
 
-	/** @param empty its content is to be nothing. @returns 0 or a negative errno */
+	/** Starts staging, with a truncation if `empty` is set. Returns 0 or a negative errno. */
 	const arm = (
 		caller: Caller,
 		nodeid: number,
@@ -161,10 +162,10 @@ const opening = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesystem
 		create(caller, parent, name, flags, mode, umask) {
 			if (committing.matched({nodeid: parent, name}) === undefined)
 				return ops.create(caller, parent, name, flags, mode, umask);
-			// Whether this open made the file is only told by O_EXCL.
+			// Only O_EXCL reveals whether this open created the file.
 			const own = flags & ~O.TRUNC;
 			const made = ops.create(caller, parent, name, own | O.EXCL, mode, umask);
-			// The file is there, and a hekafsd that was killed may have made it.
+			// The file exists, and a crashed hekafsd may have created it.
 			const isUnknown = made === -ERRNO.EIO && guard.isRepeated();
 			const found = (made === -ERRNO.EEXIST || isUnknown) && (flags & O.EXCL) === 0;
 			const result = found ? ops.create(caller, parent, name, own, mode, umask) : made;
@@ -187,7 +188,7 @@ const data = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps
 		const staged = staging.of(fh);
 		return staged?.holds === true ? staged : undefined;
 	};
-	/** A change goes through the one door although it stays here for now: P3. */
+	/** A staged change must pass the gate too, although it does not reach the backing yet (P3). */
 	const change = (fh: number, run: (staged: StagedFile) => number, isRepeatable = true): number =>
 		guard.mutate<number>(() => committing.change(fh, run), isRepeatable ? repeatable : undefined);
 
@@ -214,7 +215,7 @@ const data = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps
 			const at = held(fh) && staging.locked(fh, () => held(fh)?.seek(offset, whence));
 			return at ?? ops.lseek(caller, nodeid, fh, offset, whence);
 		},
-		// The kernel copies by reading and writing then.
+		// The kernel falls back to read and write.
 		copyFileRange: (caller, from, to, length) =>
 			staging.of(to.fh) !== undefined || held(from.fh) !== undefined
 				? -ERRNO.EOPNOTSUPP
@@ -227,7 +228,7 @@ const ending = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemO
 	return {
 		flush(caller, nodeid, fh, owner) {
 			const committed = committing.commit(caller, nodeid, fh, true);
-			// In any case: it gives locks back.
+			// Flush even if the commit failed, because it releases locks.
 			const result = ops.flush(caller, nodeid, fh, owner);
 			return committed < 0 ? committed : result;
 		},
@@ -254,7 +255,7 @@ const ending = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemO
 const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<FilesystemOps> => {
 	const {staging, committing, sources, asking, guard, handles} = parts;
 
-	/** The size as the writer sees it, for him alone: nobody may keep it. */
+	/** Substitutes the staged size. Only the writer may see it, so the reply must not be cached. */
 	const asWritten = (fh: number, answer: ReturnType<FilesystemOps['getattr']>): typeof answer => {
 		if (typeof answer === 'number') return answer;
 		const size = staging.locked(fh, () => {
@@ -267,8 +268,8 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 	};
 
 	/**
-	 * The attributes as others see them. While content is staged the kernel may not keep them: it has one size for all clients, and the writer's
-	 * next SEEK_END would lead into what it has written.
+	 * Disables attribute caching while content is staged. The kernel has one size for all clients, and with the
+	 * backing's size the writer's next SEEK_END would land inside its own data.
 	 */
 	const asOthersSee = <T extends {readonly attrTimeoutMs: number}>(
 		nodeid: number,
@@ -279,7 +280,7 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 		return isStaged ? {...answer, attrTimeoutMs: 0} : answer;
 	};
 
-	/** truncate(2): there is no close that could refuse it. @returns 0 or a negative errno */
+	/** Validates truncate(2) immediately, since no close(2) follows. Returns 0 or a negative errno. */
 	const checkCut = (caller: Caller, nodeid: number, size: bigint): number => {
 		const path = guard.memoryOnly || guard.refusing ? undefined : committing.matched({nodeid});
 		if (path === undefined) return 0;
@@ -293,7 +294,7 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 		return asking.check({path, content, uid: caller.uid, fh: undefined});
 	};
 
-	/** Times and modes go to the file at once; those that follow a write are to be given again after it. */
+	/** Times and modes are applied immediately. Those set after a staged write must also survive its commit. */
 	const note = (nodeid: number, change: SetAttr): void => {
 		if (!staging.any) return;
 		for (const fh of handles.writersOf(nodeid))
@@ -344,10 +345,12 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 	};
 };
 
-/** truncate(2) may make a file longer, with zeros: not by more than this. */
+/** Maximum number of zero bytes by which truncate(2) may extend a validated file. */
 const LONGEST_GROWTH = 4 << 20;
 
-/** The operations, with validators in front of them. Without any, a file costs one look at a number. */
+/**
+ * Stage that puts validators in front of the backing. With no validators, the overhead is one atomic load per request.
+ */
 export const withValidation = (ops: FilesystemOps, parts: ValidationParts): FilesystemOps => ({
 	...ops,
 	...opening(ops, parts),

@@ -5,7 +5,7 @@ import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 
 const VIRTUAL_NAME = Buffer.from(VIRTUAL_DIRECTORY_NAME);
 
-/** Whether this is the virtual directory. It hides a file of that name in the backing, from root, too. */
+/** Whether this is the virtual directory, which hides the backing's entry of the same name even from root. */
 export const isVirtualName = (parent: number, name: Buffer): boolean =>
 	parent === ROOT_NODE && name.equals(VIRTUAL_NAME);
 
@@ -22,7 +22,10 @@ export const isGlusterMetaName = (parent: number, name: Buffer): boolean =>
 export const isReservedName = (parent: number, name: Buffer): boolean =>
 	isVirtualName(parent, name) || isGlusterMetaName(parent, name);
 
-/** @returns 0, or the errno for a name that no client may make, move or remove */
+/**
+ * Checks a name that a client wants to create, rename or remove. Returns 0, -EPERM if it is reserved, or
+ * -ENAMETOOLONG.
+ */
 export const checkName = (parent: number, name: Buffer): number => {
 	if (isReservedName(parent, name)) return -ERRNO.EPERM;
 	return name.length > NAME_MAX ? -ERRNO.ENAMETOOLONG : 0;

@@ -1,4 +1,4 @@
-/** The virtual files of `/etc/hekafs/.hekafs/`: one row each. */
+/** Defines the virtual files in `/etc/hekafs/.hekafs/`. */
 import {type GateView} from '../../membership/gate.ts';
 
 /** The virtual directory in the root. It hides the backing's directory of that name. */
@@ -8,12 +8,14 @@ const FIRST_SENTINEL_NODE = 3;
 
 /** The highest 256 inode numbers: ext4 and xfs count up from the bottom, and GlusterFS uses 64-bit hashes. */
 const FIRST_VIRTUAL_INO = 0xffff_ffff_ffff_ff00n;
+/** Returns the `st_ino` of a virtual inode. */
 export const virtualIno = (nodeid: number): bigint => FIRST_VIRTUAL_INO + BigInt(nodeid);
 
-/** Words that `control` accepts. */
+/** Commands that `control` accepts. */
 export const CONTROL_WORDS = ['verify', 'heal', 'remount'] as const;
 export type ControlWord = (typeof CONTROL_WORDS)[number];
 
+/** Definition of one sentinel. */
 export interface SentinelRow {
 	readonly name: string;
 	/** Permission bits. */
@@ -25,7 +27,8 @@ const READABLE = 0o444;
 const always = (): boolean => true;
 
 /**
- * A sentinel shows the state by its existence, not by its mode: root passes every check of modes. The order determines the inode numbers.
+ * A sentinel signals state by its existence rather than its mode, because root passes every permission check. The
+ * order determines the inode numbers.
  */
 export const SENTINELS = [
 	{name: 'healthy', mode: READABLE, exists: gate => gate.state === 'open' && !gate.degraded},
@@ -40,21 +43,23 @@ export const SENTINELS = [
 	{name: 'heals', mode: READABLE, exists: always},
 	{name: 'metrics', mode: READABLE, exists: always},
 	{name: 'control', mode: 0o200, exists: always},
-	// It lists paths, which may be secret.
+	// Root only, because it lists paths that may be secret.
 	{name: 'rejected', mode: 0o400, exists: always},
 ] as const satisfies readonly SentinelRow[];
 
 const ROWS: readonly SentinelRow[] = SENTINELS;
 const BY_NAME = new Map(ROWS.map((row, index) => [row.name, index + FIRST_SENTINEL_NODE]));
 
-/** Whether the node is the virtual directory or one of its files. */
+/** Whether the inode is the virtual directory or one of its files. */
 export const isVirtualNode = (nodeid: number): boolean =>
 	nodeid >= VIRTUAL_DIRECTORY_NODE && nodeid < FIRST_SENTINEL_NODE + SENTINELS.length;
 
-/** @returns the node number of the virtual file with that name, even if it does not exist now; undefined for other names */
+/** Returns the node ID of the sentinel with this name, whether or not it currently exists. */
 export const sentinelNode = (name: Buffer): number | undefined => BY_NAME.get(name.toString('latin1'));
 
-/** Index of the virtual file in `SENTINELS`. */
+/** Maps a sentinel's node ID to its index in `SENTINELS`. */
 export const sentinelIndex = (nodeid: number): number => nodeid - FIRST_SENTINEL_NODE;
+/** Maps an index in `SENTINELS` to a node ID. */
 export const sentinelNodeAt = (index: number): number => index + FIRST_SENTINEL_NODE;
+/** Returns a sentinel's definition, or undefined for any other inode. */
 export const sentinelRow = (nodeid: number): SentinelRow | undefined => ROWS[sentinelIndex(nodeid)];

@@ -37,18 +37,18 @@ import {
 const {EACCES, EBADF, EINVAL, EISDIR, ENFILE, ENODATA, ENOENT, EOPNOTSUPP, EPERM} = ERRNO;
 
 /**
- * Ten years. The kernel may keep the directory's dentry and attributes for good. To look the directory up again it would need the root's
- * inode lock, which a CREATE that hangs in the backing may hold.
+ * Ten years. The kernel should cache the directory's dentry and attributes permanently, because a new lookup needs the
+ * root's inode lock, which a hung CREATE may hold.
  */
 const FOREVER_MS = 315_360_000_000;
 
 const CONTROL_NODE = sentinelNode(Buffer.from('control'));
-/** The longest word with its newline is shorter. */
+/** Longer than any command with its newline. */
 const CONTROL_MAX_BYTES = 64;
 
 const isControlWord = (text: string): text is ControlWord => CONTROL_WORDS.some(word => word === text);
 
-/** The answer of statfs for the virtual directory: a filesystem without room. */
+/** The statfs reply for the virtual directory. */
 const NO_SPACE: StatfsReply = {
 	blocks: 0n,
 	bfree: 0n,
@@ -60,7 +60,7 @@ const NO_SPACE: StatfsReply = {
 	frsize: 4096,
 };
 
-/** Sends each request either to the virtual files or to the backing's operations. */
+/** Stage that serves requests for virtual inodes and forwards all others. */
 export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): FilesystemOps => ({
 	...backing,
 	...names(backing, virtual),
@@ -68,7 +68,7 @@ export const withVirtual = (backing: FilesystemOps, virtual: VirtualFiles): File
 	...rarities(backing),
 });
 
-/** Nothing can be made, moved or removed there, and nothing but `control` be written. */
+/** Nothing can be created, renamed or removed in the virtual directory. */
 const names = (backing: FilesystemOps, virtual: VirtualFiles): Partial<FilesystemOps> => ({
 	lookup(caller, parent, name) {
 		if (isVirtualName(parent, name)) return virtual.directoryEntry();
@@ -149,7 +149,7 @@ const rarities = (backing: FilesystemOps): Partial<FilesystemOps> => ({
 		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.fallocate(caller, nodeid, ...rest),
 	lseek: (caller, nodeid, ...rest) =>
 		isVirtualNode(nodeid) ? -EINVAL : backing.lseek(caller, nodeid, ...rest),
-	// The kernel copies by reading and writing then.
+	// The kernel falls back to read and write.
 	copyFileRange: (caller, from, to, length) =>
 		isVirtualNode(from.nodeid) || isVirtualNode(to.nodeid)
 			? -EOPNOTSUPP
@@ -160,6 +160,7 @@ const rarities = (backing: FilesystemOps): Partial<FilesystemOps> => ({
 		isVirtualNode(nodeid) ? -EOPNOTSUPP : backing.setlk(caller, nodeid, lock),
 });
 
+/** Dependencies of `VirtualFiles`. */
 export interface VirtualParts {
 	readonly board: Board;
 	readonly handles: HandleTable;
@@ -167,6 +168,7 @@ export interface VirtualParts {
 	readonly onControl: (word: ControlWord) => void;
 }
 
+/** Implements the FUSE operations on the virtual directory and the sentinels. Failures are negative errnos. */
 export class VirtualFiles {
 	readonly #board: Board;
 	readonly #handles: HandleTable;
@@ -182,24 +184,26 @@ export class VirtualFiles {
 		this.#onControl = onControl;
 	}
 
-	/** The virtual directory as an entry of the root. */
+	/** Returns the virtual directory as an entry of the root. */
 	directoryEntry(): Entry {
 		return {...this.#attributes(VIRTUAL_DIRECTORY_NODE), ...this.#node(VIRTUAL_DIRECTORY_NODE, FOREVER_MS)};
 	}
 
+	/** Looks up a sentinel. The entry is not cacheable, so a change of the gate shows immediately. */
 	lookup(parent: number, name: Buffer): Entry | number {
 		const nodeid = parent === VIRTUAL_DIRECTORY_NODE ? sentinelNode(name) : undefined;
 		if (nodeid === undefined || !this.#exists(nodeid)) return -ENOENT;
 		return {...this.#attributes(nodeid), ...this.#node(nodeid, 0)};
 	}
 
+	/** Returns -ENOENT for a sentinel that does not currently exist. */
 	getattr(nodeid: number): AttrReply | number {
 		if (!this.#exists(nodeid)) return -ENOENT;
 		const attrTimeoutMs = nodeid === VIRTUAL_DIRECTORY_NODE ? FOREVER_MS : 0;
 		return {...this.#attributes(nodeid), attrTimeoutMs};
 	}
 
-	/** Allows a change of size, with which `echo word >control` begins, and nothing else. */
+	/** Permits only the truncation with which `echo verify >control` begins. Anything else yields -EPERM. */
 	setattr(nodeid: number, change: SetAttr): AttrReply | number {
 		const {mode, uid, gid, atime, mtime, size} = change;
 		const others = [mode, uid, gid, atime, mtime].some(value => value !== undefined);
@@ -207,26 +211,31 @@ export class VirtualFiles {
 		return this.getattr(nodeid);
 	}
 
+	/** Takes a snapshot of the sentinel's content. `control` is write-only and all others are read-only (-EACCES). */
 	open(nodeid: number, flags: number): OpenReply | number {
 		if (nodeid === VIRTUAL_DIRECTORY_NODE) return -EISDIR;
 		if (!this.#exists(nodeid)) return -ENOENT;
 		const writing = (flags & O.ACCMODE) !== O.RDONLY;
-		// Root passes the kernel's check of modes, but may not write these texts either.
+		// Root passes the kernel's permission check, so the access mode is enforced here.
 		if (writing !== (nodeid === CONTROL_NODE)) return -EACCES;
 		const {text} = this.#board.read(sentinelIndex(nodeid));
 		const fh = this.#handles.openText(nodeid, flags, text);
 		return fh === 0 ? -ENFILE : {fh, openFlags: FOPEN.DIRECT_IO};
 	}
 
+	/** Reads from the handle's snapshot and returns the number of bytes. */
 	read(nodeid: number, fh: number, offset: bigint, into: Buffer): number {
 		const count = this.#handles.readText(fh, Number(offset), into);
-		// Without a copy the text may change between two reads.
+		// Without a snapshot, the text may change between two reads.
 		if (count === undefined)
 			return this.#board.read(sentinelIndex(nodeid)).text.subarray(Number(offset)).copy(into);
 		return count < 0 ? -EBADF : count;
 	}
 
-	/** Takes one word per write, with or without a newline. */
+	/**
+	 * Accepts one command per write, with or without a newline. Returns -EPERM for non-root callers and -EINVAL for an
+	 * unknown command.
+	 */
 	write(caller: Caller, nodeid: number, data: Buffer): number {
 		if (nodeid !== CONTROL_NODE) return -EPERM;
 		if (caller.uid !== 0) return -EPERM;
@@ -236,13 +245,17 @@ export class VirtualFiles {
 		return data.length;
 	}
 
+	/** Opens the virtual directory. Returns -ENFILE if the handle table is full. */
 	opendir(nodeid: number): OpenReply | number {
 		if (nodeid !== VIRTUAL_DIRECTORY_NODE) return -ERRNO.ENOTDIR;
 		const fh = this.#handles.openText(nodeid, 0, Buffer.alloc(0));
 		return fh === 0 ? -ENFILE : {fh, openFlags: 0};
 	}
 
-	/** Cookies are positions in the list of all virtual files, so they stay valid when some appear or disappear. */
+	/**
+	 * Lists the existing sentinels. Cookies index the list of all sentinels, so they stay valid when some appear or
+	 * disappear.
+	 */
 	readdir(offset: bigint, sink: DirSink): number {
 		let next = offset;
 		if (next === 0n && sink.add(Buffer.from('.'), virtualIno(VIRTUAL_DIRECTORY_NODE), DT.DIR, 1n)) next = 1n;
@@ -257,6 +270,7 @@ export class VirtualFiles {
 		return 0;
 	}
 
+	/** Closes a file or directory handle. */
 	release(fh: number): void {
 		this.#handles.close(fh);
 	}

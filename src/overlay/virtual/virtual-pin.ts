@@ -1,6 +1,6 @@
 /**
- * Keeps the virtual directory's dentry in the kernel's cache, by an open descriptor. A lookup of a name that is not cached needs the root's
- * inode lock, and a CREATE or MKDIR that hangs in the backing holds it. (P5)
+ * Pins the virtual directory's dentry in the kernel's cache with an open descriptor. An uncached lookup needs the
+ * root's inode lock, which a hung CREATE or MKDIR may hold (P5).
  */
 import {join} from 'node:path';
 import {connectionAt} from '../../fuse/device.ts';
@@ -13,21 +13,23 @@ import {VIRTUAL_DIRECTORY_NAME} from './sentinels.ts';
 /** How often to check that the overlay is still mounted. */
 const WATCHING = {everyMs: 3000};
 
+/** Holds the descriptor until `release` is called or the overlay is unmounted. */
 export class VirtualPin {
 	#fd: number;
 	readonly #end: () => void;
 
 	private constructor(fd: number, mountpoint: string, connection: number) {
 		this.#fd = fd;
-		// Without this, the descriptor would keep the session alive after an operator's `umount -l`, out of everybody's reach.
+		// Otherwise the descriptor would keep an unreachable session alive after `umount -l`.
 		this.#end = repeat(WATCHING, () => {
 			if (connectionAt(mountpoint) !== connection) this.release();
 		});
 	}
 
 	/**
-	 * @param mountpoint resolved, as in mountinfo; the session must already serve requests
-	 * @param connection the session's
+	 * Opens the virtual directory. The session must already be serving requests.
+	 * @param mountpoint Resolved path, as in mountinfo.
+	 * @param connection The session's FUSE connection number.
 	 */
 	static async take(mountpoint: string, connection: number): Promise<VirtualPin> {
 		const fd = await pooled.openat(
@@ -39,7 +41,7 @@ export class VirtualPin {
 		return new VirtualPin(fd, mountpoint, connection);
 	}
 
-	/** To be called before unmounting: the descriptor keeps the mount busy. */
+	/** Call before unmounting, because the descriptor keeps the mount busy. */
 	release(): void {
 		this.#end();
 		if (this.#fd >= 0) close(this.#fd);
