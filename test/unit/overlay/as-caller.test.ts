@@ -1,4 +1,4 @@
-/** Files belong to who makes them, with the groups that the kernel has let the caller in by. */
+/** New files belong to the caller, and the caller's supplementary groups grant access. */
 import {spawn} from 'node:child_process';
 import {once} from 'node:events';
 import fs from 'node:fs';
@@ -13,10 +13,10 @@ import {cstring} from '../../../src/posix/libc.ts';
 import {mkdirat} from '../../../src/posix/names.ts';
 
 const [USER, GROUP] = [1234, 4711];
-/** Only root can be somebody else. */
+/** Only root can switch its filesystem IDs. */
 const asRoot = process.getuid?.() === 0 ? test : test.skip;
 
-asRoot('a member of the group makes a directory also when the kernel does not name that group', async t => {
+asRoot('creates a directory through a supplementary group that the kernel did not send', async t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-as-caller-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
 	fs.chownSync(directory, 0, GROUP);
@@ -27,7 +27,7 @@ asRoot('a member of the group makes a directory also when the kernel does not na
 		stdio: ['pipe', 'pipe', 'inherit'],
 	});
 	t.teardown(() => member.kill());
-	// What it sends back shows that it has its groups.
+	// The echoed byte shows that setpriv has set the groups.
 	member.stdin.write('x');
 	await once(member.stdout, 'data');
 	const caller: Caller = {unique: 0n, uid: USER, gid: USER, pid: member.pid!, suppGroup: undefined};
@@ -38,7 +38,7 @@ asRoot('a member of the group makes a directory also when the kernel does not na
 	t.deepEqual([uid, gid], [USER, USER]);
 	member.kill();
 	await once(member, 'exit');
-	t.is(make('late'), -ERRNO.EACCES, 'nobody is there any more');
+	t.is(make('late'), -ERRNO.EACCES, 'the caller has exited');
 	fs.writeFileSync(join(directory, 'root'), '');
-	t.is(fs.statSync(join(directory, 'root')).uid, 0, 'this thread is who it was');
+	t.is(fs.statSync(join(directory, 'root')).uid, 0, 'the thread is root again');
 });

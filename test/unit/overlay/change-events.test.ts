@@ -1,4 +1,4 @@
-/** Which operations invalidate the caches, and what the journal and the copy hear of them. */
+/** Which operations invalidate the caches, and what they report to the journal and the mirror. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
@@ -18,7 +18,7 @@ const setUp = (answer = 0) => {
 	freshness.begin();
 	const told: string[] = [];
 	const say = (text: string) => (): void => void told.push(text);
-	// The cast: the listeners here write down what they are told.
+	// Cast: these fake listeners only record their calls.
 	const listeners = {
 		freshness,
 		nameTaken: say('taken'),
@@ -28,18 +28,18 @@ const setUp = (answer = 0) => {
 				void told.push(`${operation} ${result}`),
 			wrote: say('wrote'),
 			closed: say('closed'),
-			bringToServers: say('on the servers'),
+			bringToServers: say('journal flushed'),
 		},
 		copy: {
-			noteName: (path: Buffer) => void told.push(`copy ${path.toString()}`),
-			noteFile: say('copy file'),
+			noteName: (path: Buffer) => void told.push(`mirror ${path.toString()}`),
+			noteFile: say('mirror file'),
 		},
 		inoOf: BigInt,
 		stateRemoved: () => null,
 		isUnhealed: () => true,
 		hasRested: () => true,
 	} as unknown as Listeners;
-	// Whatever is asked for gives the same.
+	// Every operation returns the same result.
 	const below = new Proxy({} as FilesystemOps, {
 		get: () => () => answer,
 		ownKeys: () => [],
@@ -47,7 +47,7 @@ const setUp = (answer = 0) => {
 	return {freshness, told, ops: withChanges(below, listeners)};
 };
 
-test('a name that was made ends what was said of absent ones; only O_EXCL and mkdir are locks as well', t => {
+test('a create invalidates negative lookups; only O_EXCL and mkdir also count as locks', t => {
 	const plain = setUp();
 	plain.ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0o22);
 	t.false(plain.freshness.namesAreCurrent);
@@ -61,7 +61,7 @@ test('a name that was made ends what was said of absent ones; only O_EXCL and mk
 	}
 });
 
-test('who is told something else than the node remembers looks again', t => {
+test('invalidates the caches when an error contradicts them', t => {
 	const {ENOENT, EEXIST, ENOTDIR, EISDIR, ESTALE, ENOTEMPTY, EACCES} = ERRNO;
 	const calls: readonly ((ops: FilesystemOps) => unknown)[] = [
 		ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0o22),
@@ -78,7 +78,7 @@ test('who is told something else than the node remembers looks again', t => {
 			t.is(call(ops), -errno);
 			t.false(freshness.isCurrent, `${i}: ${errno}`);
 		}
-		// Whoever waits for a directory to be free is told so again and again.
+		// A client that polls for a directory gets these errors repeatedly.
 		for (const errno of [ENOTEMPTY, EACCES]) {
 			const {freshness, ops} = setUp(-errno);
 			call(ops);
@@ -87,21 +87,21 @@ test('who is told something else than the node remembers looks again', t => {
 	}
 });
 
-test('the journal and the copy hear of each change; of one that failed only the journal does', t => {
+test('reports changes to the journal and the mirror, and failures only to the journal', t => {
 	const other = Buffer.from('other');
 	const changes: ReadonlyArray<readonly [(ops: FilesystemOps) => unknown, readonly string[], string]> = [
-		[ops => ops.mkdir(CALLER, 1, NAME, 0o755, 0), ['taken', 'mkdir 0', 'copy new'], 'mkdir -5'],
-		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0), ['create 0', 'copy new'], 'create -5'],
-		[ops => ops.unlink(CALLER, 1, NAME), ['unlink 0', 'copy new', 'on the servers'], 'unlink -5'],
+		[ops => ops.mkdir(CALLER, 1, NAME, 0o755, 0), ['taken', 'mkdir 0', 'mirror new'], 'mkdir -5'],
+		[ops => ops.create(CALLER, 1, NAME, O.WRONLY, 0o644, 0), ['create 0', 'mirror new'], 'create -5'],
+		[ops => ops.unlink(CALLER, 1, NAME), ['unlink 0', 'mirror new', 'journal flushed'], 'unlink -5'],
 		[
 			ops => ops.rename(CALLER, 1, NAME, 1, other, 0),
-			['rename 0', 'copy other', 'copy new', 'on the servers'],
+			['rename 0', 'mirror other', 'mirror new', 'journal flushed'],
 			'rename -5',
 		],
-		[ops => ops.link(CALLER, 2, 1, NAME), ['link 0', 'copy new', 'copy file', 'copy file'], 'link -5'],
-		[ops => ops.write(CALLER, 2, 7, 0n, 0, NAME, false), ['wrote', 'copy file'], 'write -5'],
-		[ops => ops.open(CALLER, 2, O.WRONLY | O.TRUNC, false), ['truncate 0', 'copy file'], 'truncate -5'],
-		[ops => ops.removexattr(CALLER, 2, NAME), ['removexattr 0', 'copy file'], 'removexattr -5'],
+		[ops => ops.link(CALLER, 2, 1, NAME), ['link 0', 'mirror new', 'mirror file', 'mirror file'], 'link -5'],
+		[ops => ops.write(CALLER, 2, 7, 0n, 0, NAME, false), ['wrote', 'mirror file'], 'write -5'],
+		[ops => ops.open(CALLER, 2, O.WRONLY | O.TRUNC, false), ['truncate 0', 'mirror file'], 'truncate -5'],
+		[ops => ops.removexattr(CALLER, 2, NAME), ['removexattr 0', 'mirror file'], 'removexattr -5'],
 	];
 	for (const [change, heard, failed] of changes) {
 		const good = setUp();
@@ -116,7 +116,7 @@ test('the journal and the copy hear of each change; of one that failed only the 
 	t.deepEqual(reading.told, []);
 });
 
-test('after a rename that may have been done, names are looked up again', t => {
+test('invalidates the caches after a rename with an unknown outcome', t => {
 	const {freshness, ops} = setUp(-ERRNO.EIO);
 	ops.rename(CALLER, 1, NAME, 1, Buffer.from('other'), 0);
 	t.false(freshness.isCurrent);

@@ -2,7 +2,7 @@ import test from 'ava';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {deadlinesByOpcode} from '../../../src/overlay/deadlines.ts';
 
-test('each class reaches its requests; what gives something back has no deadline', t => {
+test('applies each class to its opcodes, and no deadline to RELEASE and FORGET', t => {
 	const all = deadlinesByOpcode({readsMs: 1, writesMs: 2, lockWaitsMs: 3});
 	t.is(all.LOOKUP, 1);
 	t.is(all.READ, 1);
@@ -16,7 +16,7 @@ test('each class reaches its requests; what gives something back has no deadline
 	t.deepEqual(without.sort(), ['BATCH_FORGET', 'FORGET', 'RELEASE', 'RELEASEDIR']);
 });
 
-test('a class without a deadline of its own leaves its requests alone', t => {
+test('omits the opcodes of a class without a deadline', t => {
 	t.deepEqual(deadlinesByOpcode({}), {});
 	t.deepEqual(deadlinesByOpcode({lockWaitsMs: 0}), {SETLKW: 0});
 });

@@ -1,4 +1,4 @@
-/** Descriptors of directories: found, shared, bounded, never closed while pinned. */
+/** The cache of directory descriptors: lookup, eviction, bounds and pinning. */
 import test from 'ava';
 import {
 	createDirectoryCells,
@@ -6,14 +6,14 @@ import {
 	DirectoryCache,
 } from '../../../src/overlay/tables/directory-fds.ts';
 
-/** A cache, and the descriptors that it has closed. */
+/** Creates a cache and a list of the descriptors that it closes. */
 const build = () => {
 	const closed: number[] = [];
 	return {cache: new DirectoryCache(createDirectoryCells(), fd => void closed.push(fd)), closed};
 };
 const key = (nodeid: number, generation = 1, reuse = 0) => ({nodeid, reuse, generation});
 
-test('finds what was added, for the same node, use and generation only', t => {
+test('matches on node ID, inode generation and mount generation', t => {
 	const {cache, closed} = build();
 	const pinned = cache.add(key(70), 5);
 	t.deepEqual(closed, []);
@@ -24,7 +24,7 @@ test('finds what was added, for the same node, use and generation only', t => {
 	t.deepEqual(closed, [6], 'another thread was first');
 });
 
-test('room is made by closing what nobody uses', t => {
+test('evicts only unpinned descriptors', t => {
 	const {cache, closed} = build();
 	const pins = [1, 2, 3, 4].map(i => cache.add(key(64 + i * 256), i));
 	t.deepEqual(cache.add(key(64), 9), {fd: 9, slot: -1});
@@ -38,7 +38,7 @@ test('room is made by closing what nobody uses', t => {
 	t.deepEqual(cache.drop(64 + 256), [1]);
 });
 
-test('holds a bounded number and sweeps a generation', t => {
+test('stays within its capacity and sweeps a generation', t => {
 	const {cache, closed} = build();
 	for (let i = 64; i < 5000; i++) cache.unpin(cache.add(key(i, i % 2), i));
 	t.is(5000 - 64 - closed.length, DIRECTORIES_MAX);

@@ -1,4 +1,7 @@
-/** What the thread that reads requests answers by itself never waits for the gate or the backing: else nobody would read. */
+/**
+ * Requests that `isLocal` accepts must never wait for the gate or the backing, or no thread would be left to read
+ * requests.
+ */
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
@@ -42,7 +45,7 @@ const setUp = (state: GateState) => {
 	});
 };
 
-test('a virtual file is copied into the tree by reading and writing, also while the gate is switching', t => {
+test('rejects copy_file_range from a virtual file immediately, even during a switch', t => {
 	const ops = setUp('switching');
 	const from = {nodeid: REASON, fh: 1, offset: 0n};
 	const to = {nodeid: FILE, fh: 2, offset: 0n};
@@ -50,7 +53,7 @@ test('a virtual file is copied into the tree by reading and writing, also while 
 	t.is(ops.copyFileRange(CALLER, from, to, 10n), -ERRNO.EOPNOTSUPP);
 });
 
-test('the virtual directory is not renamed, and no validator looks for it in the backing', t => {
+test('refuses to rename the virtual directory without consulting validators', t => {
 	const ops = setUp('open');
 	const [name, other] = [cstring('.hekafs'), cstring('other')];
 	t.true(ops.isLocal(OPCODE.RENAME2, ROOT_NODE, 0, name));

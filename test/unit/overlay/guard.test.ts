@@ -1,4 +1,4 @@
-/** The door for mutations. */
+/** Admission, retries and outcome checks of `Guard`. */
 import test from 'ava';
 import {Gate, GATE_LEASE_MS, type GateState} from '../../../src/membership/gate.ts';
 import {type Generation} from '../../../src/membership/ids.ts';
@@ -32,7 +32,7 @@ const setUp = (waitMs = 30, isAnswered = (): boolean => false) => {
 	};
 };
 
-test('admits in the generation of the gate, counted as in flight', t => {
+test("runs a mutation in the gate's generation and counts it as in flight", t => {
 	const {gate, set, attach, guard} = setUp();
 	attach(3);
 	set('open', 3);
@@ -54,7 +54,7 @@ test('admits in the generation of the gate, counted as in flight', t => {
 	t.is(gate.inFlight, 0);
 });
 
-test('refuses when closed, in another generation, without a backing, when the lease is over, from memory', t => {
+test('refuses mutations unless the gate is open for the current generation', t => {
 	const {set, attach, guard, pass, root} = setUp();
 	const never = (): number => {
 		t.fail('ran');
@@ -71,11 +71,11 @@ test('refuses when closed, in another generation, without a backing, when the le
 		5,
 	);
 	guard.memoryOnly = true;
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'promised to answer from memory');
+	t.is(guard.mutate(never), -ERRNO.EROFS, 'memory-only request');
 	t.is(guard.read(never), -ERRNO.ENOTCONN);
 	guard.memoryOnly = false;
 	pass(GATE_LEASE_MS + 1);
-	t.is(guard.mutate(never), -ERRNO.EROFS, 'lease over');
+	t.is(guard.mutate(never), -ERRNO.EROFS, 'lease expired');
 	root.detach();
 	t.is(guard.read(never), -ERRNO.ENOTCONN);
 });
@@ -97,7 +97,7 @@ test('waits for the gate when the overlay is a mount ahead of it', t => {
 	t.is(gate.inFlight, 0);
 });
 
-test('a node that has just started waits for its first mount, and for nothing that does not come', t => {
+test('waits a limited time for the first mount after startup', t => {
 	const {set, attach, guard, gate} = setUp();
 	const generationOf = (generation: number): number => generation;
 	t.true(guard.nothingMounted);
@@ -114,10 +114,10 @@ test('a node that has just started waits for its first mount, and for nothing th
 	gate.enter = enter;
 	attach(0);
 	set('switching', 0);
-	t.is(guard.read(generationOf), -ERRNO.ENOTCONN, 'not for longer than it may');
+	t.is(guard.read(generationOf), -ERRNO.ENOTCONN, 'the wait is bounded');
 });
 
-test('tries again what was lost in a switch if twice is as good as once', t => {
+test('retries only idempotent operations that a switch interrupted', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(1);
 	set('open', 1);
@@ -125,7 +125,7 @@ test('tries again what was lost in a switch if twice is as good as once', t => {
 	const lost = (): number => {
 		calls++;
 		set('switching', 1);
-		// The loop, at once:
+		// Simulate an immediate switch by the control loop.
 		attach(2);
 		return -ERRNO.ENOTCONN;
 	};
@@ -136,13 +136,13 @@ test('tries again what was lost in a switch if twice is as good as once', t => {
 	t.is(calls, 1);
 	attach(1);
 	set('open', 1);
-	t.is(guard.mutate(lost), -ERRNO.ENOTCONN, 'nobody can say what became of it');
+	t.is(guard.mutate(lost), -ERRNO.ENOTCONN, 'no outcome check, so no retry');
 	attach(1);
 	set('open', 1);
 	t.is(
 		guard.mutate(lost, repeatable),
 		-ERRNO.ENOTCONN,
-		'the switch does not end in time: never EROFS, it may be done',
+		'the switch times out; not EROFS, because the mutation may have happened',
 	);
 	t.is(calls, 3);
 	t.is(gate.inFlight, 0);
@@ -154,7 +154,7 @@ test('tries again what was lost in a switch if twice is as good as once', t => {
 	);
 });
 
-test('what is cut off while the gate stays open is inspected, and done again only when it was not done', t => {
+test('checks the outcome of an interrupted mutation and retries only if it did not happen', t => {
 	const {set, attach, guard, gate, cutOffs} = setUp();
 	attach(1);
 	set('open', 1);
@@ -167,12 +167,12 @@ test('what is cut off while the gate stays open is inspected, and done again onl
 	const again = answers(-ERRNO.ENOTCONN, -ERRNO.ENOTCONN);
 	t.is(guard.mutate(again.run, repeatable), 7);
 	t.is(again.calls(), 3);
-	t.is(cutOffs(), 2, 'each time it is told');
+	t.is(cutOffs(), 2, 'each disconnect is reported');
 	const applied = answers(-ERRNO.ENOTCONN);
 	t.is(
 		guard.mutate(applied.run, () => 0),
 		0,
-		'it was done',
+		'the mutation took effect',
 	);
 	t.is(applied.calls(), 1);
 	const untold = answers(-ERRNO.ENOTCONN);
@@ -186,18 +186,18 @@ test('what is cut off while the gate stays open is inspected, and done again onl
 	t.is(
 		guard.mutate(blind.run, () => (++looks < 3 ? -ERRNO.ENOTCONN : NOT_DONE)),
 		7,
-		'a look that is cut off is repeated',
+		'an interrupted outcome check is retried',
 	);
 	t.deepEqual([looks, blind.calls()], [3, 2]);
 	for (const errno of [ERRNO.ESTALE, ERRNO.EIO, ERRNO.ENOSPC]) {
 		const definite = answers(-errno);
-		t.is(guard.mutate(definite.run, repeatable), -errno, 'without a switch it means what it says');
+		t.is(guard.mutate(definite.run, repeatable), -errno, 'the error is final without a switch');
 		t.is(definite.calls(), 1);
 	}
 	t.is(gate.inFlight, 0);
 });
 
-test('a reading that is cut off asks again until the loss is noticed', t => {
+test('retries an interrupted read until the gate refuses', t => {
 	const {set, attach, guard} = setUp();
 	attach(1);
 	set('open', 1);
@@ -213,10 +213,10 @@ test('a reading that is cut off asks again until the loss is noticed', t => {
 		return -ERRNO.ENOTCONN;
 	};
 	t.is(guard.read(noticed), -ERRNO.ENOTCONN);
-	t.is(calls, 2, 'then it is answered at once');
+	t.is(calls, 2, 'no retry once the gate refuses');
 });
 
-test('one mount dies after the other: what was lost in each of them is done in the third', t => {
+test('completes on the third mount after two mounts die in a row', t => {
 	const {set, attach, guard, gate} = setUp(8000);
 	const next = (generation: number): void => {
 		attach(generation);
@@ -224,7 +224,7 @@ test('one mount dies after the other: what was lost in each of them is done in t
 	};
 	const dying = (livesMs: number) => (generation: number) => {
 		if (generation === 3) return 7;
-		// Longer than one loss is waited for.
+		// Longer than the retry timeout for one mount.
 		if (generation === 2) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, livesMs);
 		next(generation + 1);
 		return -ERRNO.ENOTCONN;
@@ -236,7 +236,7 @@ test('one mount dies after the other: what was lost in each of them is done in t
 	t.is(gate.inFlight, 0);
 });
 
-test('what GlusterFS can choose no version of is asked for again until it is repaired', t => {
+test('retries EIO from split brain until it is repaired', t => {
 	const {set, attach, guard, gate, root} = setUp(3500);
 	attach(1);
 	set('open', 1, true);
@@ -248,43 +248,43 @@ test('what GlusterFS can choose no version of is asked for again until it is rep
 	t.is(
 		guard.mutate(repaired, () => UNKNOWN),
 		-ERRNO.EIO,
-		'somebody else may have done the same since',
+		'another client may have made the same change',
 	);
 	t.is(calls, 7);
 	const endsMs = performance.now() + 3100;
 	t.is(
 		guard.read(() => (performance.now() < endsMs ? -ERRNO.EIO : 7)),
 		7,
-		'a repair takes longer than a loss is waited for',
+		'a repair may outlast the retry timeout for one mount',
 	);
 	root.unreadable = () => 60_000;
 	calls = 0;
-	t.is(guard.read(repaired), -ERRNO.EIO, 'nobody repairs it');
+	t.is(guard.read(repaired), -ERRNO.EIO, 'no repair happens');
 	t.is(guard.mutate(repaired, repeatable), -ERRNO.EIO);
 	t.is(calls, 2);
 	t.is(gate.inFlight, 0);
 });
 
-test('for how long the mount has been giving EIO', t => {
+test('measures how long the mount has been returning EIO', t => {
 	const root = new CurrentRoot(createRootCells());
 	t.is(root.unreadable(), 0);
 	Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30);
 	t.true(root.unreadable() >= 29);
 });
 
-test('nothing waits for ever for servers that stay away', t => {
+test('gives up on servers that stay unreachable', t => {
 	const {set, attach, guard, gate} = setUp();
 	attach(1);
 	set('open', 1);
 	const away = (): number => -ERRNO.ENOTCONN;
 	t.is(guard.mutate(away, repeatable), -ERRNO.ENOTCONN);
-	// The loop renews the lease in its real life.
+	// Renew the lease, as the control loop would.
 	set('open', 1);
 	t.is(guard.read(away), -ERRNO.ENOTCONN);
 	t.is(gate.inFlight, 0);
 });
 
-test('a look at what was changed already is repeated while the mount gives no answer', t => {
+test('retries reading back a completed change while the mount fails', t => {
 	const {guard, attach, set} = setUp();
 	attach(1);
 	set('open', 1);
@@ -296,10 +296,10 @@ test('a look at what was changed already is repeated while the mount gives no an
 		guard.readPatiently(() => (calls++, -ERRNO.ENOENT)),
 		-ERRNO.ENOENT,
 	);
-	t.is(calls, 4, 'a definite answer is one');
+	t.is(calls, 4, 'a definite error is not retried');
 });
 
-test('what a change depends on is never read from the copy: it waits for the mount, or is refused', t => {
+test('never reads the input of a mutation from the mirror', t => {
 	const {root, set, guard, gate} = setUp();
 	const generationOf = (generation: number): number => generation;
 	const cover = (): void => {
@@ -320,7 +320,7 @@ test('what a change depends on is never read from the copy: it waits for the mou
 	t.is(gate.inFlight, 0);
 });
 
-test('a look at what was made already waits for the mount, too, and says EIO when the copy serves on', t => {
+test('reading back a change waits for the mount and returns EIO if the mirror stays current', t => {
 	const {root, guard} = setUp();
 	root.attach(3, Buffer.alloc(STATX_SIZE), true);
 	root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
@@ -336,7 +336,7 @@ test('a look at what was made already waits for the mount, too, and says EIO whe
 	);
 });
 
-test('a change that goes well although the copy serves ends that: the copy does not have it', t => {
+test('switches back from the mirror after a successful change', t => {
 	const {root, set, attach, guard} = setUp();
 	const mounted = Buffer.alloc(STATX_SIZE, 1);
 	root.attach(3, mounted, true);
@@ -344,13 +344,13 @@ test('a change that goes well although the copy serves ends that: the copy does 
 	const copy = copyGeneration(5);
 	const covered = (result: number) => () => {
 		root.cover(copy, Buffer.alloc(STATX_SIZE, 2));
-		// A newer copy in the place of one stands for the same mount.
+		// A second switch to the mirror still replaces the same mount.
 		root.cover(copyGeneration(6), Buffer.alloc(STATX_SIZE, 2));
 		return result;
 	};
 	t.is(guard.mutate(covered(-ERRNO.ENOTCONN)), -ERRNO.ENOTCONN);
 	t.is(root.generation, copyGeneration(6));
-	t.true(root.isFuse, 'locks and appends are the matter of the mount');
+	t.true(root.isFuse, 'locks and appends depend on the mount');
 	t.is(root.uncoveredMsAgo, undefined);
 	root.attach(3, mounted, true);
 	t.is(guard.mutate(covered(0)), 0);
@@ -360,22 +360,22 @@ test('a change that goes well although the copy serves ends that: the copy does 
 	const now = Buffer.alloc(STATX_SIZE);
 	root.read(now);
 	t.deepEqual(now, mounted);
-	// So does the end of a write, which came to the servers with it.
+	// A successful flush switches back too, because its data has reached the servers.
 	t.is(guard.finish(covered(-ERRNO.ENOSPC)), -ERRNO.ENOSPC);
 	root.attach(3, mounted, true);
 	t.is(guard.read(covered(0)), 0);
-	t.is(root.generation, copyGeneration(6), 'a reading may have come from memory');
+	t.is(root.generation, copyGeneration(6), 'a read may have been served from cache');
 	root.attach(3, mounted, true);
 	t.is(guard.finish(covered(0)), 0);
 	t.is(root.generation, 3);
-	// What comes back late from a mount that was left is no word of the one that the copy stands for.
+	// A late reply from an older mount says nothing about the mount that the mirror replaced.
 	attach(4);
 	root.cover(copy, Buffer.alloc(STATX_SIZE));
 	root.uncover(3);
 	t.is(root.generation, copy);
 });
 
-test('after a late success without a quorum, a read waits until the copy serves again', t => {
+test('after a late success without quorum, a read waits for the mirror', t => {
 	const {root, set, attach, guard, cutOffs} = setUp();
 	const cover = (): void => root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE));
 	attach(3);
@@ -383,19 +383,19 @@ test('after a late success without a quorum, a read waits until the copy serves 
 	t.is(
 		guard.read(() => -ERRNO.ENOTCONN),
 		-ERRNO.ENOTCONN,
-		'there is no copy to wait for',
+		'there is no mirror to wait for',
 	);
 	t.is(cutOffs(), 1);
 	guard.finish(() => (cover(), 0));
 	const failing = (): number => {
-		// The loop, after it was told twice.
+		// Simulate the control loop reacting to the second report.
 		if (cutOffs() === 3) cover();
 		return -ERRNO.ENOTCONN;
 	};
 	t.is(guard.read(failing), COPY_SERVES);
 });
 
-test('a read that fails while the loop goes over to the copy is sent there, however late it looks at the gate', t => {
+test('redirects a read that fails during a switch to the mirror', t => {
 	const {root, gate, set, attach, guard} = setUp();
 	attach(3);
 	set('open', 3);
@@ -412,10 +412,10 @@ test('a read that fails while the loop goes over to the copy is sent there, howe
 	t.is(guard.read(failing), COPY_SERVES);
 });
 
-test('reads that return from the copy find the root as it was before, and ask for its attributes anew', t => {
+test("restores the root's attributes as stale when reads return from the mirror", t => {
 	const {root, attach} = setUp();
 	attach(3);
-	// A user changes it, while the mount serves.
+	// A user changes the root while the mount is current.
 	const changed = Buffer.alloc(STATX_SIZE, 1);
 	root.store(3, changed);
 	root.cover(copyGeneration(5), Buffer.alloc(STATX_SIZE, 2));
@@ -425,10 +425,10 @@ test('reads that return from the copy find the root as it was before, and ask fo
 	root.read(now);
 	t.deepEqual(now, changed);
 	t.true(root.stale);
-	t.is(root.uncoveredMsAgo, undefined, 'nobody has changed anything through the mount');
+	t.is(root.uncoveredMsAgo, undefined, 'no change went through the mount');
 });
 
-test('what its client was told to have failed is not carried out later', t => {
+test('does not run a mutation after its client has received an error', t => {
 	let answered = false;
 	const {set, attach, guard, gate} = setUp(30, () => answered);
 	attach(1);
@@ -446,7 +446,7 @@ test('what its client was told to have failed is not carried out later', t => {
 	);
 });
 
-test('a change whose answer was lost never ends with ESTALE, after which the kernel would make it again', t => {
+test('never returns ESTALE after a lost reply, since the kernel would repeat the mutation', t => {
 	const {set, attach, guard} = setUp();
 	attach(1);
 	set('open');
@@ -459,7 +459,7 @@ test('a change whose answer was lost never ends with ESTALE, after which the ker
 	);
 });
 
-test('EXDEV of a mount that was replaced meanwhile reaches no client; that of another filesystem does', t => {
+test('hides EXDEV from a replaced mount, but not from another filesystem', t => {
 	const {set, attach, guard} = setUp(0);
 	const replacedBy =
 		(state: GateState) =>
@@ -473,7 +473,7 @@ test('EXDEV of a mount that was replaced meanwhile reaches no client; that of an
 	t.is(
 		guard.mutate(replacedBy('open'), generation => generation),
 		2,
-		'inspected in the next one',
+		'the outcome is checked in the next generation',
 	);
 	t.is(
 		guard.mutate(() => -ERRNO.EXDEV, repeatable),
@@ -488,5 +488,5 @@ test('EXDEV of a mount that was replaced meanwhile reaches no client; that of an
 		pause(100);
 		return replacedBy('open')(generation);
 	};
-	t.is(guard.read(alwaysReplaced), -ERRNO.ENOTCONN, 'a read whose patience ends');
+	t.is(guard.read(alwaysReplaced), -ERRNO.ENOTCONN, 'the retry deadline expires');
 });

@@ -1,4 +1,4 @@
-/** A rename whose answer was lost, in a directory that servers have merged meanwhile; over a plain directory. */
+/** Renames whose reply was lost while the servers merged the directory, simulated on a local directory. */
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -14,18 +14,18 @@ import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 
-/** Renames `new` to `a`; `between` happens after the first try, of which nobody hears. @returns the answer */
+/** Renames `new` to `a`. `between` runs after the first attempt, whose reply is lost. */
 const renameTwice = (directory: string, between: () => void, left: string[] = []): unknown =>
 	twice(directory, ops => ops.rename(CALLER, 1, cstring('new'), 1, cstring('a'), 0), {between, left});
 
 interface Meanwhile {
 	readonly between?: () => void;
-	/** Called after each stat of the first try. */
+	/** Called after each stat of the first attempt. */
 	readonly looked?: (name: Buffer) => void;
 	readonly left?: string[];
 }
 
-/** Makes a change whose first try gets no answer. @returns the answer of the second */
+/** Makes a change whose first reply is lost, and returns the final result. */
 const twice = (
 	directory: string,
 	change: (ops: ReturnType<typeof nameOperations>) => unknown,
@@ -44,7 +44,7 @@ const twice = (
 			return found === NOT_DONE ? run(1) : found;
 		},
 	};
-	// All of a context that a rename or link touches: a whole one needs the tables that the threads share.
+	// A partial context with only what rename and link use. A real one needs the shared tables.
 	const ctx = {
 		guard,
 		nodes: {
@@ -77,7 +77,7 @@ const twice = (
 	}
 };
 
-test('a rename that is tried again takes the old name away, also when the file has both by now', t => {
+test('a retried rename removes the old name even if the file has both names', t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
 	const write = (): void => {
@@ -95,7 +95,7 @@ test('a rename that is tried again takes the old name away, also when the file h
 	t.is(
 		renameTwice(directory, () => undefined),
 		0,
-		'it was done',
+		'the first attempt took effect',
 	);
 	t.deepEqual(fs.readdirSync(directory), ['a']);
 	fs.linkSync(join(directory, 'a'), join(directory, 'new'));
@@ -103,10 +103,10 @@ test('a rename that is tried again takes the old name away, also when the file h
 		renameTwice(directory, () => undefined),
 		0,
 	);
-	t.deepEqual(fs.readdirSync(directory), ['a', 'new'], 'two names of one file stay, as rename(2) has it');
+	t.deepEqual(fs.readdirSync(directory), ['a', 'new'], 'rename(2) keeps two links to one file');
 });
 
-test('a file that gets back a name is not taken for one that has left it, also when it has another name', t => {
+test('a file with several links can regain an old name', t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
 	const left: string[] = [];
@@ -118,7 +118,7 @@ test('a file that gets back a name is not taken for one that has left it, also w
 	t.deepEqual(left, ['moved', 'given']);
 });
 
-test("who tries again after ENOENT does not take another node's rename or link for its own", t => {
+test("a retry after ENOENT does not claim another node's rename or link", t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-rename-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
 	const [from, to] = [join(directory, 'new'), join(directory, 'a')];
@@ -129,7 +129,7 @@ test("who tries again after ENOENT does not take another node's rename or link f
 				if (name.toString() === 'a') fs.renameSync(from, other);
 			},
 		});
-	t.is(renameAfter(to), UNKNOWN, 'or a server has done it, and the others have denied the file');
+	t.is(renameAfter(to), UNKNOWN, 'one server may have done it while the others returned ENOENT');
 	fs.renameSync(to, from);
 	t.is(renameAfter(join(directory, 'elsewhere')), -ERRNO.ENOENT);
 	fs.renameSync(join(directory, 'elsewhere'), from);

@@ -1,4 +1,4 @@
-/** Users can't take the last handles and locks from root. */
+/** The last handles and locks are reserved for root. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withHandleLimits} from '../../../src/overlay/filesystem.ts';
@@ -7,7 +7,7 @@ import {F} from '../../../src/posix/locks.ts';
 
 const PASSED = -ERRNO.EIO;
 
-/** @returns the answers to an open, a POSIX lock and an unlock */
+/** Returns the results of an open, a POSIX lock and an unlock. */
 const answers = (uid: number, isFull: boolean): readonly unknown[] => {
 	const below: Pick<FilesystemOps, 'open' | 'setlk'> = {open: () => PASSED, setlk: () => PASSED};
 	const ops = withHandleLimits(below as FilesystemOps, {isFullForUsers: isFull, isFullForLocks: isFull});
@@ -17,10 +17,10 @@ const answers = (uid: number, isFull: boolean): readonly unknown[] => {
 	return [ops.open(caller, 2, 0, false), lock(F.WRLCK), lock(F.UNLCK)];
 };
 
-test('with a full table a user can only unlock', t => {
+test('lets a user only unlock when the table is full', t => {
 	t.deepEqual(answers(1000, true), [-ERRNO.ENFILE, -ERRNO.ENOLCK, PASSED]);
 });
 
-test('root is not refused, nor is a user while there is room', t => {
+test('admits root always, and users while there is space', t => {
 	for (const all of [answers(0, true), answers(1000, false)]) t.deepEqual(all, [PASSED, PASSED, PASSED]);
 });

@@ -1,4 +1,4 @@
-/** Open handles: numbers, pins, owners, texts, what happens to old descriptors. */
+/** The handle table: numbering, pins, lock owners, text snapshots and retired descriptors. */
 import test from 'ava';
 import {
 	SLOT_BITS,
@@ -23,7 +23,7 @@ const file = (fd: number, more: Partial<NewHandle> = {}): NewHandle => ({
 	...more,
 });
 
-test('a released handle closes with its last pin, and its number is no other', t => {
+test('closes a handle with its last pin and does not reuse its number', t => {
 	const table = createTable();
 	const fh = table.open(file(7));
 	t.like(table.pin(fh), {fh, kind: 'file', nodeid: 100, fd: 7, generation: 1, flags: 2});
@@ -45,15 +45,15 @@ test('a full table leaves the descriptor to the caller', t => {
 	t.is(table.open(file(3)), 0);
 });
 
-test('numbers that nobody was given are no handles', t => {
+test('rejects handle numbers that were never issued', t => {
 	const table = createTable();
 	const given = table.open(file(1));
-	// The last one has the slot of the given number, and another sequence number.
+	// The last value has the issued slot but a different sequence number.
 	const others = [0, 1, 2, 63, 64, 65, 0x7fff_ffff, given ^ (1 << SLOT_BITS)].filter(fh => fh !== given);
 	for (const fh of others) t.is(table.pin(fh), undefined, String(fh));
 });
 
-test('finds open files of a node and locks of an owner', t => {
+test('finds the open files of an inode and the locks of an owner', t => {
 	const table = createTable();
 	const other = table.open(file(1, {nodeid: 100 + 4096}));
 	const lock = table.open(file(2, {kind: 'lock', owner: 0xffff_ffff_ffff_fff0n}));
@@ -65,7 +65,7 @@ test('finds open files of a node and locks of an owner', t => {
 	t.is(table.pinOpenOf(100 + 4096, 'file')?.fh, other);
 });
 
-test('a rebound handle keeps its number; the old descriptor is given out once, after its time', t => {
+test('a rebound handle keeps its number and yields the old descriptor once, after the grace time', t => {
 	const table = createTable();
 	const fh = table.open(file(5));
 	const handle = table.pin(fh)!;
@@ -82,7 +82,7 @@ test('a rebound handle keeps its number; the old descriptor is given out once, a
 	t.is(table.used, 0);
 });
 
-test('texts are fixed at open and read in pieces', t => {
+test('snapshots a text at open and reads it in parts', t => {
 	const table = createTable();
 	const text = Buffer.from('some text');
 	const fh = table.openText(3, 0, text);
@@ -95,12 +95,12 @@ test('texts are fixed at open and read in pieces', t => {
 	t.is(table.close(fh), -1);
 	t.is(table.readText(fh, 0, into), -1);
 	const without = table.openText(3, 0, Buffer.alloc(5000));
-	t.is(table.readText(without, 0, into), undefined, 'there was no memory for a copy');
+	t.is(table.readText(without, 0, into), undefined, 'there was no memory for a snapshot');
 	table.close(without);
 	t.is(table.used, 0);
 });
 
-test('open files and their texts leave room for root, and for locks', t => {
+test('reserves space for root and for locks', t => {
 	const table = createTable();
 	const fhs: number[] = [];
 	while (!table.isFullForUsers) fhs.push(table.openText(3, 0, Buffer.alloc(500)));

@@ -1,4 +1,4 @@
-/** The table of files against a plain model, and under several threads at once. */
+/** The inode table, compared with a simple model and under concurrent threads. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import fc from 'fast-check';
@@ -25,7 +25,7 @@ const file = (ino: number, birth = 0, type = S_IFREG): Identity => ({
 });
 const name = (text: string): Buffer => Buffer.from(text, 'latin1');
 
-test('hard links are one node, with the newest name', t => {
+test('hard links share one inode, which has the latest name', t => {
 	const table = createTable();
 	const a = table.reference(file(1), ROOT_NODE, name('a'));
 	t.is(table.reference(file(1), ROOT_NODE, name('b')), a);
@@ -45,7 +45,7 @@ test('names are NUL-terminated copies', t => {
 	t.is(Buffer.from(place.name.buffer, place.name.byteOffset, 3)[2], 0);
 });
 
-test('a number that is used again has another generation', t => {
+test('a reused node ID gets a new inode generation', t => {
 	const table = createTable();
 	const first = table.reference(file(1), ROOT_NODE, name('a'));
 	const reuse = table.reuseOf(first);
@@ -54,7 +54,7 @@ test('a number that is used again has another generation', t => {
 	t.not(table.reuseOf(first), reuse);
 });
 
-test('an inode number that comes back for another file gets another node', t => {
+test('a reused inode number gets a new node ID', t => {
 	const table = createTable();
 	const old = table.reference(file(1, 111), ROOT_NODE, name('a'));
 	const next = table.reference(file(1, 222), ROOT_NODE, name('a'));
@@ -65,7 +65,7 @@ test('an inode number that comes back for another file gets another node', t => 
 	t.is(table.reference(file(1, 0, S_IFDIR), ROOT_NODE, name('a')), table.find(file(1, 222, S_IFDIR)));
 });
 
-test('a removed file keeps its node and gives its number away', t => {
+test('an unlinked file keeps its node ID but frees its inode number', t => {
 	const table = createTable();
 	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
 	table.unnamed(nodeid, ROOT_NODE, name('a'), true);
@@ -75,14 +75,14 @@ test('a removed file keeps its node and gives its number away', t => {
 	t.not(table.reference(file(1), ROOT_NODE, name('a')), nodeid);
 });
 
-test('removing a name that is not the known one changes nothing', t => {
+test('ignores the removal of a name other than the stored one', t => {
 	const table = createTable();
 	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
 	table.unnamed(nodeid, ROOT_NODE, name('b'), false);
 	t.is(table.placeOf(nodeid)?.name.toString(), 'a');
 });
 
-test('directories live as long as their children, and are told when they go', t => {
+test('keeps directories alive for their children and reports when they are freed', t => {
 	const table = createTable();
 	const a = table.reference(file(1, 0, S_IFDIR), ROOT_NODE, name('a'));
 	const b = table.reference(file(2, 0, S_IFDIR), a, name('b'));
@@ -93,7 +93,7 @@ test('directories live as long as their children, and are told when they go', t 
 	t.is(table.used, 0);
 });
 
-test('a full table says so and recovers', t => {
+test('returns 0 when full and recovers after a forget', t => {
 	const table = createTable(128);
 	for (let i = 1; i <= 128 - FIRST_NODE; i++) t.not(table.reference(file(i), ROOT_NODE, name(`${i}`)), 0);
 	t.is(table.reference(file(1000), ROOT_NODE, name('x')), 0);
@@ -101,14 +101,14 @@ test('a full table says so and recovers', t => {
 	t.not(table.reference(file(1000), ROOT_NODE, name('x')), 0);
 });
 
-test('counts of more than 32 bits', t => {
+test('accepts a forget count of more than 32 bits', t => {
 	const table = createTable();
 	const nodeid = table.reference(file(1), ROOT_NODE, name('a'));
 	table.forget(nodeid, 0);
 	for (let i = 0; i < 3; i++) table.reference(file(1), ROOT_NODE, name('a'));
 	table.forget(nodeid, 3);
 	t.is(table.used, 1);
-	// More than was given: only a bug in the kernel could ask for it.
+	// More than the lookup count, which only a kernel bug could cause.
 	table.forget(nodeid, 2 ** 33);
 	t.is(table.used, 0);
 });
@@ -118,7 +118,7 @@ interface Model {
 	place: string;
 }
 
-test('behaves as a plain map does, whatever the order', t => {
+test('matches a map model for any sequence of operations', t => {
 	const step = fc.record({
 		what: fc.constantFrom('reference', 'forget', 'moved', 'unnamed', 'gone'),
 		ino: fc.integer({min: 1, max: 6}),
@@ -174,7 +174,7 @@ for (let i = 0; i < 20000; i++) {
 		const ino = 1 + random(40);
 		const identity = {inoLow: ino, inoHigh: 0, birth: 0, type: 0o100000};
 		const nodeid = table.reference(identity, 1, Buffer.from('name' + random(5)));
-		if (nodeid === 0 || !table.is(nodeid, identity) || table.find(identity) !== nodeid) throw new Error('not the node');
+		if (nodeid === 0 || !table.is(nodeid, identity) || table.find(identity) !== nodeid) throw new Error('wrong node ID');
 		held.push(nodeid);
 	} else if (held.length > 0) table.forget(held.splice(random(held.length), 1)[0], 1);
 	if (i % 7 === 0 && held.length > 0) table.placeOf(held[0]);
@@ -183,7 +183,7 @@ for (const nodeid of held) table.forget(nodeid, 1);
 parentPort.postMessage('done');
 `;
 
-test('several threads at once lose nothing', async t => {
+test('stays consistent under concurrent threads', async t => {
 	const buffers = createBuffers();
 	const module = new URL('../../../src/overlay/tables/inode-table.js', import.meta.url).href;
 	const threads = [1, 2, 3, 4].map(

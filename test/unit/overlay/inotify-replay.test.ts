@@ -1,4 +1,4 @@
-/** What the process that repeats changes is answered, and what others find who are led to the same nodes. */
+/** The replies to the replay process, and what other clients see of placeholder inodes. */
 import test from 'ava';
 import {type Caller, type Entry, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {type EchoKind, encodeEcho, NO_INO} from '../../../src/inotify/protocol.ts';
@@ -28,7 +28,7 @@ const setUp = () => {
 	const identity = {inoLow: INO, inoHigh: 0, birth: 0, type: S_IFREG};
 	const file = inodes.reference(identity, ROOT_NODE, Buffer.from('f'));
 	const told = new CachedAttributes(createToldCells());
-	/** The file is gone; no other operation may be asked for a node that the table does not have. */
+	/** The file is deleted. No other operation may be called for an inode that is not in the table. */
 	const gone: Partial<FilesystemOps> = {lookup: () => -ENOENT, getattr: () => -ESTALE};
 	const cells = createEchoCells();
 	admitEcho(cells, ECHO.pid);
@@ -39,16 +39,16 @@ const setUp = () => {
 		freshness: {invalidateAfterLock: () => undefined},
 		told,
 	});
-	/** The process looks the file up after this word. */
+	/** Sends a command as the replay process, then looks up the file. */
 	const find = (kind: EchoKind, ino = NO_INO): Entry => {
 		const word = encodeEcho({kind, isDirectory: false, ino, from: 0});
-		if (ops.lookup(ECHO, ROOT_NODE, cstring(word)) !== -EALREADY) throw new Error('not heard');
+		if (ops.lookup(ECHO, ROOT_NODE, cstring(word)) !== -EALREADY) throw new Error('command not acknowledged');
 		return ops.lookup(ECHO, ROOT_NODE, cstring('f')) as Entry;
 	};
 	return {cells, file, find, inodes, ops, told};
 };
 
-test('a removed file keeps size and time stamps, so that who has it open can read on', t => {
+test('preserves the size and timestamps of a removed file for processes that have it open', t => {
 	const {file, find, inodes, told} = setUp();
 	const statx = Buffer.alloc(STATX_SIZE);
 	statx.writeBigUInt64LE(5000n, STATX.size);
@@ -59,11 +59,11 @@ test('a removed file keeps size and time stamps, so that who has it open can rea
 	t.is(found.nodeid, file);
 	t.is(found.statx.readBigUInt64LE(STATX.size), 5000n);
 	t.is(found.statx.readBigInt64LE(STATX.mtimeSec), 1234n);
-	t.is(found.statx.readUInt32LE(STATX.nlink), 1, 'its end is told');
-	t.is(find('see').statx.readBigUInt64LE(STATX.size), 0n, 'a ghost is empty');
+	t.is(found.statx.readUInt32LE(STATX.nlink), 1, 'the kernel will report the deletion');
+	t.is(find('see').statx.readBigUInt64LE(STATX.size), 0n, 'a placeholder is empty');
 });
 
-test('who opens the file of an event finds an empty one when it is gone', t => {
+test('a placeholder opens as an empty file', t => {
 	const {find, ops} = setUp();
 	const {nodeid} = find('see');
 	const opened = ops.open(WATCHER, nodeid, O.RDONLY, false);
@@ -77,7 +77,7 @@ test('who opens the file of an event finds an empty one when it is gone', t => {
 	return undefined;
 });
 
-test('only the lookup of a rename that is being repeated need not wait for the former dentry', t => {
+test('only the lookup for a replayed rename skips the wait for the stale dentry', t => {
 	const {cells, find} = setUp();
 	find('see');
 	t.false(isEchoingRename(cells, ECHO.pid));

@@ -1,4 +1,4 @@
-/** The journal's shared memory: the ring, the counts of writes. */
+/** The journal's shared memory: the record ring and the write counters. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {createRingBuffer, JournalRing} from '../../../src/overlay/tables/journal-ring.ts';
@@ -6,7 +6,7 @@ import {createWriteCounts, WriteCounts} from '../../../src/overlay/tables/write-
 
 const RING_URL = new URL('../../../src/overlay/tables/journal-ring.js', import.meta.url).href;
 
-test('a ring gives back what was put in, and uses no more of its memory than that takes', t => {
+test('returns the pushed records and touches only the memory that they need', t => {
 	const buffer = createRingBuffer(4096);
 	const ring = new JournalRing(buffer);
 	for (let i = 0; i < 500; i++) {
@@ -18,7 +18,7 @@ test('a ring gives back what was put in, and uses no more of its memory than tha
 	t.true(new Uint8Array(buffer).subarray(256).every(byte => byte === 0));
 });
 
-test('a full ring drops and counts, and takes again once its records are released', t => {
+test('a full ring counts dropped records and accepts new ones after a release', t => {
 	const ring = new JournalRing(createRingBuffer(64));
 	t.true(ring.push(Buffer.alloc(50)));
 	t.false(ring.push(Buffer.alloc(20)));
@@ -28,7 +28,7 @@ test('a full ring drops and counts, and takes again once its records are release
 	t.true(ring.push(Buffer.alloc(60)));
 });
 
-test('records stay in the memory until they are released', t => {
+test('keeps records in memory until they are released', t => {
 	const buffer = createRingBuffer(64);
 	const ring = new JournalRing(buffer);
 	const left = (): string[] => new JournalRing(buffer).drain().map(String);
@@ -39,12 +39,12 @@ test('records stay in the memory until they are released', t => {
 	ring.release();
 	t.deepEqual(left(), ['two']);
 	t.deepEqual(ring.drain().map(String), ['two']);
-	// The word of the head, as `release` sets it first.
+	// Simulate a crash in `release`, which resets the head first.
 	new Int32Array(buffer)[1] = 0;
 	t.deepEqual(left(), []);
 });
 
-test('the counter goes on from where it is told, past 2^32', t => {
+test('continues the counter from a start value above 2^32', t => {
 	const ring = new JournalRing(createRingBuffer(64));
 	ring.startAt(2 ** 41);
 	t.is(ring.nextCounter(), 2 ** 41 + 1);
@@ -59,10 +59,10 @@ ring.push(Buffer.from('a record'));
 process.exitCode = ring.untilWritten(60_000) ? 0 : 1;
 `;
 
-test('a thread waits until what it has pushed is written', async t => {
+test('blocks a thread until its records are written', async t => {
 	const buffer = createRingBuffer(4096);
 	const ring = new JournalRing(buffer);
-	t.false(ring.untilWritten(0), 'nobody writes');
+	t.false(ring.untilWritten(0), 'there is no journal writer');
 	const question = ring.asked;
 	const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(ASKER)}`), {
 		workerData: {buffer, module: RING_URL},
@@ -87,7 +87,7 @@ for (let i = 0; i < 5000; i++) {
 }
 `;
 
-test('threads that push at once, round its end many times, lose nothing, mix nothing and give nothing twice', async t => {
+test('concurrent producers lose, mix and duplicate no records across wraparounds', async t => {
 	const buffer = createRingBuffer(4096);
 	const ring = new JournalRing(buffer);
 	let running = 3;
@@ -111,7 +111,7 @@ test('threads that push at once, round its end many times, lose nothing, mix not
 	t.is(Math.max(...counters), 15_000);
 });
 
-test('writes of a handle are counted until they are taken', t => {
+test("counts a handle's writes until they are taken", t => {
 	const counts = new WriteCounts(createWriteCounts());
 	t.is(counts.take(5), undefined);
 	t.false(counts.add(5, 10, {uid: 4_000_000_000, pid: 7}));
@@ -120,7 +120,7 @@ test('writes of a handle are counted until they are taken', t => {
 	t.is(counts.take(5), undefined);
 });
 
-test.serial('writes that another thread takes while they are counted have their own writer', t => {
+test.serial('attributes writes correctly when another thread takes them concurrently', t => {
 	const counts = new WriteCounts(createWriteCounts());
 	const [before, one] = [
 		{uid: 1, pid: 1},

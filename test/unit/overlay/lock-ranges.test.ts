@@ -44,18 +44,18 @@ test('each byte has the type of the last change over it, and ranges never overla
 	t.pass();
 });
 
-test('to the end of the file', t => {
+test('unlocks a range up to the end of the file', t => {
 	const held = applyLock([], {type: F.WRLCK, start: 5n, end: OFFSET_MAX, pid: 12});
 	t.deepEqual(applyLock(held, {type: F.UNLCK, start: 10n, end: OFFSET_MAX, pid: 13}), [
 		{type: F.WRLCK, start: 5n, end: 9n, pid: 12},
 	]);
 });
 
-test('nothing held is encoded as nothing', t => {
+test('decodes an empty buffer as no locks', t => {
 	t.deepEqual(decodeLocks(Buffer.alloc(0)), {via: 0, ranges: []});
 });
 
-test('two read locks are not in the way of each other; others are where they overlap', t => {
+test('overlapping locks conflict unless both are read locks', t => {
 	const held = {type: F.RDLCK, start: 5n, end: 9n, pid: 1};
 	t.false(conflicts(held, {type: F.RDLCK, start: 0n, end: OFFSET_MAX}));
 	t.true(conflicts(held, {type: F.WRLCK, start: 9n, end: 9n}));

@@ -1,4 +1,4 @@
-/** What is locked: who still knows it, on which descriptor it is, whether it was lost. */
+/** Lock quorum, moving locks between descriptors, and detecting and reclaiming lost locks. */
 import {once} from 'node:events';
 import {mkdirSync, mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {type AddressInfo, createConnection, createServer, type Socket} from 'node:net';
@@ -23,7 +23,7 @@ import {ERRNO} from '../../../src/posix/errno.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {F, LOCK} from '../../../src/posix/locks.ts';
 
-test('a socket has a number of its own for each connection that is up', async t => {
+test('identifies each established connection by its socket inode', async t => {
 	const server = createServer().listen(0, '127.0.0.1');
 	await once(server, 'listening');
 	const sockets = new ClientSockets();
@@ -35,7 +35,7 @@ test('a socket has a number of its own for each connection that is up', async t 
 	};
 	const first = await connect();
 	const withFirst = sockets.of(process.pid)!;
-	// Both ends are ours.
+	// This process owns both ends.
 	t.is(withFirst.length, before.length + 2);
 	t.deepEqual(sockets.of(process.pid), withFirst);
 	first.destroy();
@@ -48,7 +48,7 @@ test('a socket has a number of its own for each connection that is up', async t 
 	t.is(sockets.of(2 ** 30), undefined);
 });
 
-test('locks are lost when the bricks that know them are restarted, also when another one was never reached', t => {
+test('loses lock quorum when a holding brick restarts and another was never reached', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-connections-'));
 	const replicate = path.join(directory, '.meta/graphs/active/afr');
 	mkdirSync(replicate, {recursive: true});
@@ -70,7 +70,7 @@ test('locks are lost when the bricks that know them are restarted, also when ano
 	t.deepEqual(connections.standing(1, since), {isKept: true, isMajority: true, areBack: true, areAll: false});
 	t.is(connections.look(1), since);
 	sockets = [11];
-	t.is(connections.look(1), since, 'nobody has come back');
+	t.is(connections.look(1), since, 'no brick has reconnected');
 	sockets = [11, 13];
 	t.true(connections.look(1) > since);
 	t.deepEqual(connections.standing(1, since), {
@@ -80,14 +80,14 @@ test('locks are lost when the bricks that know them are restarted, also when ano
 		areAll: false,
 	});
 	up(0, 1, 0);
-	t.false(connections.standing(1, since)!.areBack, 'it is not up yet');
+	t.false(connections.standing(1, since)!.areBack, 'the brick is not up yet');
 	t.true(connections.look(2) < 0);
 	t.is(connections.standing(2, since), undefined);
 	close(fd);
 	rmSync(directory, {recursive: true});
 });
 
-test('a lock is kept while those who know it keep everybody else from a quorum', t => {
+test('has lock quorum while the holding bricks exclude every other quorum', t => {
 	const kept = (bricks: number): boolean[] =>
 		Array.from({length: bricks + 1}, (_, known) => isKept(known, bricks));
 	t.deepEqual(kept(1), [false, true]);
@@ -104,7 +104,7 @@ const LOCKED: Readonly<Record<string, Locked>> = {
 	'shared range': {flock: 0, ranges: [{...RANGE, type: F.RDLCK}]},
 };
 for (const [kind, locked] of Object.entries(LOCKED))
-	test(`moves to another descriptor, or tells that it can't: ${kind}`, t => {
+	test(`moves a lock to another descriptor or reports that it was lost: ${kind}`, t => {
 		const directory = mkdtempSync(path.join(tmpdir(), 'locks-'));
 		const file = path.join(directory, 'file');
 		writeFileSync(file, '');
@@ -116,15 +116,15 @@ for (const [kind, locked] of Object.entries(LOCKED))
 		t.is(takeLocks(old!, locked), 0);
 		const areHeldBack = (): number => 1;
 		const maybeNot = (): number => 0;
-		t.is(moveLocks(old!, next!, locked, maybeNot), 1, 'the old one had it until then');
-		t.true(takeLocks(other!, exclusive) < 0, 'the new one has it');
-		t.true(takeLocks(old!, exclusive) < 0, 'the old one has not');
+		t.is(moveLocks(old!, next!, locked, maybeNot), 1, 'the old descriptor held it throughout');
+		t.true(takeLocks(other!, exclusive) < 0, 'the new descriptor holds it');
+		t.true(takeLocks(old!, exclusive) < 0, 'the old descriptor does not');
 		close(next!);
-		t.is(moveLocks(old!, other!, locked, maybeNot), 0, 'it was forgotten');
+		t.is(moveLocks(old!, other!, locked, maybeNot), 0, 'the lock had been dropped');
 		t.is(
 			moveLocks(old!, other!, locked, areHeldBack),
 			1,
-			'it was forgotten, and nobody else can have had it',
+			'the lock had been dropped, but the grace period protected it',
 		);
 		close(other!);
 		const [rival, late] = [4, 5].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
@@ -134,7 +134,7 @@ for (const [kind, locked] of Object.entries(LOCKED))
 		rmSync(directory, {recursive: true});
 	});
 
-test('a lost lock is news once, and forgotten when it is let go or its handle is another', t => {
+test('reports a lost lock once, and clears it on unlock or handle reuse', t => {
 	const buffers = {handles: createHandleCells(8), texts: createSlabBuffer(4096)};
 	const [table, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
 	const open = (): number => table.open({kind: 'file', nodeid: 1, fd: 7, generation: 1, flags: 2});
@@ -144,7 +144,7 @@ test('a lost lock is news once, and forgotten when it is let go or its handle is
 	held.setFlock(fh, LOCK.EX);
 	held.had(fh, 3);
 	held.had(fh, 5);
-	t.is(held.sinceOf(fh), 3, 'since the first');
+	t.is(held.sinceOf(fh), 3, 'the earliest epoch is kept');
 	t.deepEqual(held.holders(), [fh]);
 	t.true(held.watched);
 	t.false(held.added());
@@ -153,7 +153,7 @@ test('a lost lock is news once, and forgotten when it is let go or its handle is
 	t.deepEqual([held.isNews(fh), held.isNews(fh)], [true, false]);
 	held.known(fh, 7);
 	held.letGo(fh);
-	t.true(held.isLost(fh), 'what flock holds goes on');
+	t.true(held.isLost(fh), 'stays lost while the flock is held');
 	held.setFlock(fh, 0);
 	held.letGo(fh);
 	t.false(held.isLost(fh));
@@ -163,9 +163,9 @@ test('a lost lock is news once, and forgotten when it is let go or its handle is
 	t.false(held.isLost(next));
 });
 
-test('not all bricks know the locks while this node is not connected to one of them', t => {
+test('a full reclaim is incomplete while a brick is disconnected', t => {
 	let areAll = false;
-	// The cast: only these parts say whether the bricks know the locks.
+	// Cast: only these parts decide whether the reclaim is complete.
 	const keeper = new LockKeeper({
 		generation: 1,
 		held: {holders: () => [1]},
@@ -178,10 +178,10 @@ test('not all bricks know the locks while this node is not connected to one of t
 	t.true(keeper.turn(true));
 });
 
-test('not all bricks know the locks while one of them gets no answer', t => {
+test('a reclaim is incomplete while a lock gets a transient error', t => {
 	let answer = 1;
 	let takenAgain = 0;
-	// The cast: only these parts say whether the bricks know the locks.
+	// Cast: only these parts decide whether the reclaim is complete.
 	const keeper = new LockKeeper({
 		generation: 1,
 		held: {holders: () => [1]},
@@ -201,13 +201,13 @@ test('not all bricks know the locks while one of them gets no answer', t => {
 		'released, lost, removed',
 	);
 	t.true(turn(-ERRNO.EBADFD));
-	t.is(takenAgain, 1, 'a lost lock is taken again, once as long as no brick comes back');
+	t.is(takenAgain, 1, 'a lost lock is reacquired once per connection epoch');
 });
 
-test('a locked file that a server has not opened yet is tried again: its lock is not lost', t => {
+test('retries a locked file that a server has not reopened yet', t => {
 	let answer = 0;
 	const handle = {fh: 1, fd: 5, generation: 1, kind: 'directory'};
-	// The cast: opening a file elsewhere needs no other part.
+	// Cast: reopening a handle needs no other part.
 	const parts = {
 		handles: {pin: () => handle, unpin: () => -1, rebind: () => true},
 		nodes: {open: () => answer, openAgain: () => answer},
@@ -221,20 +221,20 @@ test('a locked file that a server has not opened yet is tried again: its lock is
 	t.is(
 		bindings.withAny(1, 2, () => 0),
 		-ERRNO.ENOTCONN,
-		'EBADFD would tell that the lock is lost',
+		'EBADFD would signal a lost lock',
 	);
 	t.false(isBound(-ERRNO.EIO));
-	t.true(isBound(-ERRNO.ESTALE), 'it was removed');
+	t.true(isBound(-ERRNO.ESTALE), 'the file was removed');
 	t.true(isBound(6));
 });
 
-test("of two servers: who finds his lock taken for good has lost it, and stands in nobody's way", t => {
+test('with two servers, gives up and releases a lock after a permanent conflict', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'locks-'));
 	const file = path.join(directory, 'file');
 	writeFileSync(file, '');
 	const [mine, rival] = [1, 2].map(() => openat(AT_FDCWD, cstring(file), O.RDWR | O.CLOEXEC));
 	const handle = {fh: 1, fd: mine!, kind: 'file'};
-	/** @returns how often the lock was lost while a rival had it for so long */
+	/** Returns how often the lock is marked lost if a contender holds it for `contendedMs`. */
 	const lostAfter = (rivalMs: number, isMajority: boolean): number => {
 		let lost = 0;
 		let nowMs = 0;
@@ -258,7 +258,7 @@ test("of two servers: who finds his lock taken for good has lost it, and stands 
 			},
 			onLost: () => undefined,
 			now: () => nowMs,
-			// The cast: only these parts take a lock again.
+			// Cast: only these parts are needed to reacquire a lock.
 		} as unknown as LockKeeperParts);
 		takeLocks(rival!, {flock: LOCK.EX, ranges: []});
 		for (; nowMs < 15_000 && lost === 0; nowMs += 50) {
@@ -269,8 +269,8 @@ test("of two servers: who finds his lock taken for good has lost it, and stands 
 		return lost;
 	};
 	t.is(lostAfter(60_000, false), 1);
-	t.is(lostAfter(60_000, true), 0, 'most of the bricks know it');
-	t.is(lostAfter(3000, false), 0, 'some rivals that merely tried');
+	t.is(lostAfter(60_000, true), 0, 'a majority of bricks holds the lock');
+	t.is(lostAfter(3000, false), 0, 'a brief conflict with try-locks');
 	for (const fd of [mine!, rival!]) close(fd);
 	rmSync(directory, {recursive: true});
 });

@@ -1,4 +1,4 @@
-/** A file that is replaced by rename(2) is read from the copy as the old or the new file: never half written. */
+/** A file replaced by rename(2) is read from the mirror as either the old or the new file, never half written. */
 import test from 'ava';
 import {type Caller} from '../../../src/fuse/filesystem.ts';
 import {type Context} from '../../../src/overlay/context.ts';
@@ -10,7 +10,7 @@ import {STATX_SIZE} from '../../../src/posix/statx.ts';
 import {descriptorsTo} from '../../support/descriptors.ts';
 import {ScratchCopy} from '../../support/scratch-copy.ts';
 
-test('a reader who has found a file under its final name does not get it as the copy has it under its temporary name', async t => {
+test('does not serve a file that the mirror has only under its temporary name', async t => {
 	const [OLD, NEW] = [70, 71];
 	const copied = new ScratchCopy(t);
 	for (const name of ['conf', 'conf.new']) copied.write(name, 'x');
@@ -38,8 +38,8 @@ test('a reader who has found a file under its final name does not get it as the 
 	t.deepEqual(answers(NEW), [-ERRNO.ESTALE, -ERRNO.ESTALE, -ERRNO.ESTALE]);
 	t.deepEqual(answers(OLD), [0, {fh: 5, openFlags: 0}, 1]);
 	toldAtMs = 0;
-	t.deepEqual(answers(NEW), answers(OLD), 'a file that was renamed after the kernel got its name is read');
+	t.deepEqual(answers(NEW), answers(OLD), "a file renamed after the kernel's lookup is readable");
 	const found = ['conf', 'conf.new'].map(name => copy.lookup(caller, ROOT_NODE, Buffer.from(name)));
-	t.deepEqual(found, [0, -ERRNO.ENOENT], 'a name that a heal has brought back leads nowhere');
-	t.is(descriptorsTo(copied.directory), 0, 'serving threads come and go, so none keeps a descriptor');
+	t.deepEqual(found, [0, -ERRNO.ENOENT], 'a resurrected name is hidden');
+	t.is(descriptorsTo(copied.directory), 0, 'no descriptor stays open, because worker threads come and go');
 });

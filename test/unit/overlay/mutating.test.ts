@@ -4,7 +4,7 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {alwaysMutates, opensForWriting} from '../../../src/overlay/mutating.ts';
 import {O} from '../../../src/posix/files.ts';
 
-test('knows what mutates', t => {
+test('classifies opcodes and open flags as mutating or not', t => {
 	for (const opcode of [OPCODE.WRITE, OPCODE.CREATE, OPCODE.RENAME2, OPCODE.SETATTR, OPCODE.TMPFILE])
 		t.true(alwaysMutates(opcode));
 	for (const opcode of [OPCODE.OPEN, OPCODE.READ, OPCODE.FSYNC, OPCODE.SETLKW, OPCODE.FORGET, 4711])

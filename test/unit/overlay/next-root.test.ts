@@ -1,4 +1,4 @@
-/** The thread for the next generation's root: there when it is expected, gone when none comes. */
+/** The spare root thread runs while a switch is expected and exits otherwise. */
 import {setTimeout as sleep} from 'node:timers/promises';
 import {type Worker} from 'node:worker_threads';
 import test from 'ava';
@@ -10,7 +10,7 @@ const HANDLES = 64;
 const KEPT_FOR_MS = 200;
 const DEADLINE_MS = 10_000;
 
-test('a thread that was started ahead ends when no generation comes, and not while one is expected', async t => {
+test('the spare thread exits when idle, but not while a switch is expected', async t => {
 	const next = new NextRoot(createSharedState(createGateBuffer(), HANDLES), KEPT_FOR_MS);
 	const started = new Promise<Worker>(resolve => process.once('worker', resolve));
 	next.expect(true);

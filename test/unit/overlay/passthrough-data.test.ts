@@ -1,4 +1,4 @@
-/** Operations on open files, over plain ones. */
+/** Data operations on open files in a local directory. */
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -10,7 +10,7 @@ import {dataOperations} from '../../../src/overlay/passthrough/data.ts';
 const CALLER: Caller = {unique: 0n, uid: 0, gid: 0, pid: 0, suppGroup: undefined};
 const MIB = 1 << 20;
 
-test('a large file is copied in parts, each of which ends before its deadline', t => {
+test('copies a large file in parts small enough to meet the deadline', t => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-data-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
 	const [source, target] = ['source', 'target'].map(name => fs.openSync(join(directory, name), 'w+'));
@@ -18,7 +18,7 @@ test('a large file is copied in parts, each of which ends before its deadline', 
 	const size = 64 * MIB;
 	fs.ftruncateSync(source!, size);
 	fs.writeSync(source!, 'end', size - 3);
-	// The cast: copying needs no other part of the overlay.
+	// Cast: copying needs no other part of the overlay.
 	const ctx = {
 		guard: {isRepeated: () => false, mutate: (run: (generation: number) => number) => run(1)},
 		bindings: {

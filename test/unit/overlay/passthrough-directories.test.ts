@@ -1,4 +1,4 @@
-/** Listings that go over to another mount, or to the copy and back. */
+/** Directory listings that continue across a switch to another mount, or to the mirror and back. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import test, {type ExecutionContext} from 'ava';
@@ -26,7 +26,7 @@ const NAMES = Array.from({length: 40}, (_, i) => `f${i}`);
 const WHOLE = ['.', '..', ...NAMES].sort();
 const COPY = copyGeneration(1);
 
-/** Two mounts of the same files, which have different names at the same positions (so does tmpfs), and a copy. */
+/** Creates a mirror and two tmpfs directories that list the same files in different orders. */
 const setUp = async (t: ExecutionContext) => {
 	const mounts = [NAMES, [...NAMES].reverse()].map(names => {
 		const directory = mkdtempSync('/dev/shm/hekafs-listing-');
@@ -48,7 +48,7 @@ const setUp = async (t: ExecutionContext) => {
 		kept: {forget: () => undefined},
 		statx: Buffer.alloc(STATX_SIZE),
 	};
-	// The casts: listings use no other part of the overlay.
+	// Casts: listings use no other part of the overlay.
 	const bindings = new Bindings(parts as unknown as BindingParts);
 	const ctx = {...parts, bindings} as unknown as Context;
 	const copied = new ScratchCopy(t);
@@ -57,7 +57,7 @@ const setUp = async (t: ExecutionContext) => {
 	const mount = directoryOperations(ctx);
 	const copy = copyOperations(ctx, copied.view);
 	const fh = handles.open({kind: 'directory', nodeid: ROOT_NODE, fd: openIn(1), generation: 1, flags: 0});
-	/** @returns up to `max` names from that position on, and the next position; or an errno */
+	/** Returns up to `max` names and the next offset, or a negative errno. */
 	const list = (from: bigint, max: number, thread = mount): {names: string[]; next: bigint} | number => {
 		const names: string[] = [];
 		let next = from;
@@ -78,7 +78,7 @@ const setUp = async (t: ExecutionContext) => {
 		const result = ops.readdir(caller, ROOT_NODE, fh, from, sink, false);
 		return result < 0 ? result : {names, next};
 	};
-	/** Lists all, and goes over to the next of these generations after each part. */
+	/** Lists the whole directory, switching to the next of these generations after each part. */
 	const listIn = (generations: readonly number[], max: number): string[] => {
 		const all: string[] = [];
 		let next = 0n;
@@ -97,17 +97,17 @@ const setUp = async (t: ExecutionContext) => {
 for (const [where, generations] of Object.entries({
 	'on one mount': [1],
 	'to another mount': [1, 2],
-	'to another mount, after some more': [1, 1, 1, 2],
-	'to the copy': [1, 1, COPY],
-	'to the copy and back': [1, COPY, COPY, 1],
-	'again and again': [1, 2, COPY, 2, 2, 1, COPY, 2],
+	'to another mount after several parts': [1, 1, 1, 2],
+	'to the mirror': [1, 1, COPY],
+	'to the mirror and back': [1, COPY, COPY, 1],
+	'across many switches': [1, 2, COPY, 2, 2, 1, COPY, 2],
 }))
-	test(`a listing has each name once: ${where}`, async t => {
+	test(`lists each name exactly once: ${where}`, async t => {
 		const {listIn} = await setUp(t);
 		for (const max of [1, 3, 7, 42, 100]) t.deepEqual(listIn(generations, max), WHOLE, `${max} at a time`);
 	});
 
-test('a listing goes on from an earlier position, and ends with an error where its beginning is not known', async t => {
+test('resumes a listing from an earlier offset, and fails for an unknown offset', async t => {
 	const {root, list} = await setUp(t);
 	const first = list(0n, 5);
 	const second = list(typeof first === 'number' ? 0n : first.next, 5);
@@ -119,7 +119,7 @@ test('a listing goes on from an earlier position, and ends with an error where i
 	t.is(list(4711n, 5), -ERRNO.ESTALE);
 });
 
-test('a listing that begins anew gets nothing of what another thread had read ahead', async t => {
+test("a restarted listing ignores another thread's read-ahead", async t => {
 	const {list, directory, otherThread} = await setUp(t);
 	list(0n, 3);
 	for (const name of NAMES.slice(10, 20)) rmSync(path.join(directory, name));

@@ -1,4 +1,6 @@
-/** fcntl and flock locks on a local file, while other threads open, release and lock the same file, and while the copy serves. */
+/**
+ * fcntl and flock locks on a local file, under concurrent opens, releases and locks, and while the mirror is current.
+ */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -37,7 +39,7 @@ const setUp = (t: ExecutionContext) => {
 	});
 	const buffers = {handles: createHandleCells(16), texts: createSlabBuffer(4096)};
 	const [handles, held] = [new HandleTable(buffers), new HeldLocks(buffers)];
-	/** What another thread does while this one opens the file for its locks. */
+	/** Actions of another thread, run while this one opens the file for its locks. */
 	const meanwhile: (() => void)[] = [];
 	const nodes = {
 		open: () => {
@@ -54,7 +56,7 @@ const setUp = (t: ExecutionContext) => {
 		awaitSwitch: () => gate.isOver,
 	};
 	const parts = {handles, held, nodes, connections, root, guard};
-	// The casts: locks use no other part of the overlay.
+	// Casts: locks use no other part of the overlay.
 	const bindings = new Bindings(parts as unknown as BindingParts);
 	const ctx = {...parts, bindings} as unknown as Context;
 	const open = (): number => {
@@ -82,7 +84,7 @@ const setUp = (t: ExecutionContext) => {
 	};
 };
 
-test('no lock is had through a file that was released while the lock was on its way', t => {
+test('grants no lock through a handle that is released concurrently', t => {
 	const {handles, meanwhile, open, lock, locks, files, isFree} = setUp(t);
 	const first = open();
 	meanwhile.push(() => files.release(caller, NODE, first, undefined));
@@ -98,12 +100,12 @@ test('no lock is had through a file that was released while the lock was on its 
 		return found;
 	};
 	files.release(caller, NODE, second, undefined);
-	t.is(late, -ERRNO.EBADF, 'the release has looked for locks already');
+	t.is(late, -ERRNO.EBADF, 'the release has already searched for locks');
 	t.is(handles.used, 0);
 	t.true(isFree(0n));
 });
 
-test('two threads that take the first locks of their process at once share the handle for them', t => {
+test("two threads that take an owner's first locks concurrently share one lock handle", t => {
 	const {handles, meanwhile, open, lock, locks, isFree} = setUp(t);
 	const fh = open();
 	meanwhile.push(() => t.is(locks.setlk(caller, NODE, lock(fh, 20n)), 0));
@@ -134,14 +136,14 @@ test('lists granted locks with their process and user until they are released', 
 	t.deepEqual(list(), []);
 });
 
-test('a lock that replaces another one of its owner says so', t => {
+test('returns 1 when a lock replaces another of the same owner', t => {
 	const {open, lock, locks} = setUp(t);
 	const fh = open();
 	const set = (start: bigint, type: number): number => locks.setlk(caller, NODE, lock(fh, start, type));
 	t.deepEqual([set(0n, F.RDLCK), set(10n, F.WRLCK), set(9n, F.WRLCK)], [0, 0, 1]);
 });
 
-test('a lock that its owner got again is not given back with the first, unanswered request', t => {
+test('undoing an abandoned request does not release a lock that was acquired again', t => {
 	const {held, open, lock, locks, isFree} = setUp(t);
 	const fh = open();
 	const undo = (request: number) => ({type: F.UNLCK, request, undoes: true});
@@ -156,7 +158,7 @@ test('a lock that its owner got again is not given back with the first, unanswer
 	}
 });
 
-test('without the mount a new lock waits for as long as writers do', t => {
+test('without the mount, a new lock waits as long as a write', t => {
 	const {gate, open, lock, copy} = setUp(t);
 	const fh = open();
 	t.is(copy.setlk(caller, NODE, lock(fh, 0n)), -ERRNO.ENOLCK);
@@ -164,12 +166,12 @@ test('without the mount a new lock waits for as long as writers do', t => {
 	t.is(copy.setlk(caller, NODE, lock(fh, 0n)), -ERRNO.EAGAIN);
 });
 
-test('what is unlocked while the copy serves is as good as new; other locks of the owner stay', t => {
+test("an unlock while the mirror is current clears that lock and keeps the owner's others", t => {
 	const {handles, held, open, lock, locks, copy, isFree} = setUp(t);
 	const fh = open();
 	const flock = (type: number): LockRequest => ({...lock(fh, 0n, type), flock: true});
 	t.is(locks.setlk(caller, NODE, flock(F.WRLCK)), 0);
-	t.is(locks.setlk(caller, NODE, flock(F.WRLCK)), 1, 'it replaces the one before');
+	t.is(locks.setlk(caller, NODE, flock(F.WRLCK)), 1, 'replaces the previous lock');
 	t.is(held.flockOf(fh), LOCK.EX);
 	t.is(held.sinceOf(fh), 5);
 	t.is(copy.setlk(caller, NODE, flock(F.UNLCK)), 0);
@@ -184,7 +186,7 @@ test('what is unlocked while the copy serves is as good as new; other locks of t
 	t.is(held.sinceOf(fh), 0);
 });
 
-test('open and stat never say EBADFD, which means a lost lock; GlusterFS says it until it has reopened a file', t => {
+test("open and stat map GlusterFS's transient EBADFD to ENOTCONN", t => {
 	const run = (operation: (generation: number) => unknown) => operation(GENERATION);
 	const ctx = {
 		guard: {read: run, mutate: run},

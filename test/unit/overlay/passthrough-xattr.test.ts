@@ -1,8 +1,8 @@
-/** Which names of extended attributes get through. */
+/** Filtering of extended attribute names. */
 import test from 'ava';
 import {filterNames} from '../../../src/overlay/passthrough/attributes.ts';
 
-test("keeps the users' names, drops the backing's, survives a cut list", t => {
+test('keeps user attributes, drops internal ones and tolerates a truncated list', t => {
 	const list = Buffer.from(
 		'trusted.afr\0user.a\0glusterfs.gfid\0security.ima\0security.selinux\0security.capability\0user.b\0cut',
 	);

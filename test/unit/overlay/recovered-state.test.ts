@@ -1,4 +1,4 @@
-/** What the next hekafsd finds in the memory of one that was killed. Here that is the memory of the test itself, through an anchor. */
+/** Recovery of the overlay's tables after a crash. The test recovers its own memory through a state holder. */
 import {closeSync, existsSync, fstatSync, mkdtempSync, openSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
@@ -22,7 +22,7 @@ import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
 const identity = (ino: number, type = S_IFREG): Identity => ({inoLow: ino, inoHigh: 0, birth: 5, type});
 
-test.serial('files, names, locks and waiting requests are found, with descriptors of this process', t => {
+test.serial('recovers inodes, names, locks and waiting requests with local descriptors', t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-killed-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const [device, file] = ['device', 'file'].map(name => openSync(path.join(directory, name), 'w+')) as [
@@ -37,7 +37,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	const {inodes, handles, held} = tables;
 	const parent = inodes.reference(identity(10, S_IFDIR), ROOT_NODE, Buffer.from('d'));
 	const nodeid = inodes.reference(identity(11), parent, Buffer.from('file'));
-	// As if the process had been killed while it wrote the name.
+	// Simulate a crash while the name was being written.
 	const torn = inodes.reference(identity(12), parent, Buffer.from('a/b'));
 	const fh = handles.open({kind: 'file', nodeid, fd: file, generation: 3, flags: 2});
 	held.setFlock(fh, LOCK.EX);
@@ -70,7 +70,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	} finally {
 		weighAnchor(anchor);
 	}
-	t.false(existsSync(`/proc/${anchor}`), 'no zombie stays');
+	t.false(existsSync(`/proc/${anchor}`), 'no zombie remains');
 	if (typeof killed === 'string') return void t.fail(killed);
 	t.like(killed, {generation: 3, patterns: ['*.json', 'a/**'], overlay: {echo: 4711}});
 	const {overlay} = killed;
@@ -87,7 +87,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	t.like(open, {fh, nodeid, generation: 3, flock: LOCK.EX});
 	t.not(open!.fd, file);
 	t.is(fstatSync(open!.fd).ino, fstatSync(file).ino);
-	t.like(without, {fh: lost, fd: -1, generation: 0}, 'it is opened anew when it is used');
+	t.like(without, {fh: lost, fd: -1, generation: 0}, 'the file is reopened on first use');
 	t.is(fstatSync(overlay.session.fd).ino, fstatSync(device).ino);
 	t.like(overlay.session, {
 		connection: 9,
@@ -99,7 +99,7 @@ test.serial('files, names, locks and waiting requests are found, with descriptor
 	for (const fd of [open!.fd, toRelease!.fd, overlay.session.fd]) close(fd);
 });
 
-test('a handle keeps its number, whichever that is', t => {
+test('restores a handle with any sequence number', t => {
 	const state = createSharedState(createGateBuffer(), 64);
 	const file = {kind: 'file', nodeid: 5, fd: -1, generation: 1, flags: 0} as const;
 	openTables(state).handles.open(file);

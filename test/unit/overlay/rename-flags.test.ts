@@ -1,4 +1,4 @@
-/** Over GlusterFS nobody hears of a rename with flags, which mv(1) tries first. */
+/** On GlusterFS, a rename with flags (which mv(1) tries first) is rejected before it reaches the next stage. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {withRenameFlags} from '../../../src/overlay/filesystem.ts';
@@ -8,7 +8,7 @@ import {RENAME} from '../../../src/posix/names.ts';
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
 const name = Buffer.from('x');
 
-/** Renames without a flag and with one. @returns the answers, and the flags that the filesystem was asked with */
+/** Renames without and with a flag. Returns the results and the flags that were forwarded. */
 const rename = (isFuse: boolean) => {
 	const asked: number[] = [];
 	const below: Pick<FilesystemOps, 'rename'> = {
@@ -22,10 +22,10 @@ const rename = (isFuse: boolean) => {
 	return {answers, asked};
 };
 
-test('GlusterFS is asked without flags only', t => {
+test('rejects rename flags on GlusterFS', t => {
 	t.deepEqual(rename(true), {answers: [0, -ERRNO.EINVAL], asked: [0]});
 });
 
-test('a local filesystem knows them', t => {
+test('forwards rename flags to a local filesystem', t => {
 	t.deepEqual(rename(false), {answers: [0, 0], asked: [0, RENAME.NOREPLACE]});
 });

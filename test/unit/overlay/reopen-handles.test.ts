@@ -1,4 +1,4 @@
-/** Open files go over to the next mount, under whatever name they have there; over a plain directory. */
+/** Open files are reopened on the next mount under their current name, simulated on a local directory. */
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -18,7 +18,7 @@ import {O, openat, write} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {STATX_SIZE} from '../../../src/posix/statx.ts';
 
-/** A directory that two mounts show, one after the other, and `x.log`, which is open in the first one. */
+/** Creates a directory that serves as two generations, with `x.log` open in the first. */
 const setUp = (t: ExecutionContext) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-bindings-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
@@ -39,7 +39,7 @@ const setUp = (t: ExecutionContext) => {
 		locks: 0,
 	};
 	const nodes = new Nodes(inodes, handles, directories, doubts);
-	// The cast: a handle without locks needs no other part.
+	// Cast: a handle without locks needs no other part.
 	const bindings = new Bindings({handles, held, nodes, root: {isFuse: false}} as unknown as BindingParts);
 	const path = join(directory, 'x.log');
 	fs.writeFileSync(path, '');
@@ -54,7 +54,7 @@ const setUp = (t: ExecutionContext) => {
 	return {directory, path, writeIn, placeOf: () => inodes.placeOf(nodeid)?.name.toString()};
 };
 
-test('a file that another node has renamed stays open when the mount is replaced', t => {
+test('reopens a file that another node has renamed', t => {
 	const {directory, path, writeIn, placeOf} = setUp(t);
 	t.is(writeIn(1, 'a'), 1);
 	fs.renameSync(path, `${path}.1`);
@@ -66,7 +66,7 @@ test('a file that another node has renamed stays open when the mount is replaced
 	t.is(placeOf(), 'x.log.1');
 });
 
-test('a file that another node has removed is not mistaken for the one that has its name now', t => {
+test('does not reopen a different file that has taken the name', t => {
 	const {path, writeIn} = setUp(t);
 	fs.writeFileSync(`${path}.new`, 'new');
 	fs.renameSync(`${path}.new`, path);

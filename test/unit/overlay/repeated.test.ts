@@ -1,4 +1,4 @@
-/** Changes for which a killed hekafsd was asked, and that it may have made: the next one is asked again, and nothing happens twice. */
+/** Requests that are resent after a crash, and may already have been executed, never take effect twice. */
 import fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -27,7 +27,7 @@ const CALLER: Caller = {
 };
 const GENERATION = 1 as Generation;
 
-/** The operations on a directory that has these files, which the kernel has looked up; each request is a repeated one. */
+/** Creates the operations on a directory with these files, already looked up. Every request counts as resent. */
 const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => {
 	const directory = fs.mkdtempSync(join(tmpdir(), 'hekafs-repeated-'));
 	t.teardown(() => fs.rmSync(directory, {recursive: true}));
@@ -73,7 +73,7 @@ const setUp = (t: ExecutionContext, files: Readonly<Record<string, string>>) => 
 	};
 };
 
-test('a rename happens once, whether it was not done, done, or done and noted', t => {
+test('a resent rename takes effect once, whether or not it was done or recorded', t => {
 	const missing = setUp(t, {new: 'new', old: 'old'});
 	t.is(missing.rename('new', 'old'), 0);
 	t.deepEqual([missing.names(), missing.read('old')], [['old'], 'new']);
@@ -82,11 +82,11 @@ test('a rename happens once, whether it was not done, done, or done and noted', 
 	fs.renameSync(join(done.directory, 'new'), join(done.directory, 'old'));
 	t.is(done.rename('new', 'old'), 0);
 	t.deepEqual([done.names(), done.read('old')], [['old'], 'new']);
-	t.is(done.rename('new', 'old'), 0, 'noted by the call before');
+	t.is(done.rename('new', 'old'), 0, 'recorded by the previous call');
 	t.deepEqual([done.names(), done.read('old')], [['old'], 'new']);
 });
 
-test('a change that may have been made is not said to be refused', t => {
+test('returns EIO instead of EROFS for a change that may have happened', t => {
 	const {gate, ops, rename} = setUp(t, {new: 'new', old: 'old'});
 	gate.set({...gate.view(), state: 'refusing'});
 	t.is(rename('new', 'old'), -ERRNO.EIO);
@@ -94,24 +94,24 @@ test('a change that may have been made is not said to be refused', t => {
 	t.is(rename('new', 'old'), -ERRNO.EIO, 'answered from memory');
 });
 
-test('an exchange of names is not repeated', t => {
+test('does not repeat RENAME_EXCHANGE', t => {
 	const {rename, read} = setUp(t, {one: '1', two: '2'});
 	t.is(rename('one', 'two', RENAME.EXCHANGE), -ERRNO.EIO);
 	t.deepEqual([read('one'), read('two')], ['1', '2']);
 });
 
-test('a file is removed if it is still the one that was to go', t => {
+test('unlinks a name only if it still refers to the same file', t => {
 	const {ops, names, directory, tables, nodeOf} = setUp(t, {a: '', b: '', c: ''});
 	const unlink = (name: string): number => ops.unlink(CALLER, ROOT_NODE, cstring(name));
 	t.is(unlink('a'), 0);
-	t.is(unlink('a'), 0, 'done and noted');
+	t.is(unlink('a'), 0, 'done and recorded');
 	fs.renameSync(join(directory, 'c'), join(directory, 'b'));
 	t.is(unlink('b'), -ERRNO.EIO, 'another node has replaced it');
 	t.deepEqual(names(), ['b']);
 	t.true(tables.inodes.placeOf(nodeOf('b')) !== undefined);
 });
 
-test('of several who make one name only one hears that he did', t => {
+test('only one exclusive create of a name succeeds', t => {
 	const {ops, names} = setUp(t, {});
 	const mkdir = (): Entry | number => ops.mkdir(CALLER, ROOT_NODE, cstring('lock'), 0o755, 0);
 	t.is(typeof mkdir(), 'object');
@@ -124,25 +124,25 @@ test('of several who make one name only one hears that he did', t => {
 	t.is(typeof create(0), 'object');
 });
 
-test('a line is appended once, also when others have appended since', t => {
+test('appends a line once, even if others have appended since', t => {
 	const {ops, read, directory, nodeOf} = setUp(t, {log: 'one\n'});
 	const flags = O.WRONLY | O.APPEND;
 	const {fh} = ops.open(CALLER, nodeOf('log'), flags, false) as OpenReply;
 	const append = (text: string, offset: bigint): number =>
 		ops.write(CALLER, nodeOf('log'), fh, offset, flags, Buffer.from(text), false);
 	t.is(append('two\n', 4n), 4);
-	t.is(append('two\n', 4n), 4, 'it stands there');
+	t.is(append('two\n', 4n), 4, 'the line is already there');
 	fs.appendFileSync(join(directory, 'log'), 'other\n');
 	t.is(append('two\n', 4n), -ERRNO.EIO, 'another node may have appended the same');
 	t.is(append('three\n', 8n), 6, 'only others have appended');
-	t.is(append('three\nfour\n', 14n), -ERRNO.EIO, 'a part stands there');
+	t.is(append('three\nfour\n', 14n), -ERRNO.EIO, 'a partial append is there');
 	t.is(read('log'), 'one\ntwo\nother\nthree\n');
-	t.is(append('four\n', 100n), -ERRNO.EIO, 'somebody has cut the file');
+	t.is(append('four\n', 100n), -ERRNO.EIO, 'the file was truncated');
 	fs.appendFileSync(join(directory, 'log'), 'same\n');
 	t.is(append('same\n', 20n), -ERRNO.EIO, 'the bytes are there, but not through this descriptor');
 });
 
-test('what can not be looked into is not repeated', t => {
+test('does not repeat a mutation without an outcome check', t => {
 	const {ops, nodeOf} = setUp(t, {a: ''});
 	t.is(ops.removexattr(CALLER, nodeOf('a'), cstring('user.name')), -ERRNO.EIO);
 });

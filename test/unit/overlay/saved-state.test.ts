@@ -1,4 +1,4 @@
-/** The tables that one hekafsd leaves to the next. */
+/** Saving and restoring the overlay's tables across a reload. */
 import test from 'ava';
 import {openSync} from 'node:fs';
 import {createGateBuffer} from '../../../src/membership/gate.ts';
@@ -20,7 +20,7 @@ const setUp = () => {
 	return {state, tables};
 };
 
-/** As it comes to the next process. */
+/** Restores the tables into a new state through JSON, as a reload does. */
 const passOn = (before: ReturnType<typeof setUp>): ReturnType<typeof setUp> => {
 	const records = recordsOfTables(before.state, before.tables);
 	const session = {fd: 3, connection: 1, waiting: []};
@@ -30,7 +30,7 @@ const passOn = (before: ReturnType<typeof setUp>): ReturnType<typeof setUp> => {
 	return after;
 };
 
-test('nodes keep their numbers, names and references; what was free is free', t => {
+test('restores inodes with their node IDs, names, references and free slots', t => {
 	const before = setUp();
 	const {inodes} = before.tables;
 	const directory = inodes.reference(identity(10, S_IFDIR), ROOT_NODE, named('d'));
@@ -54,15 +54,15 @@ test('nodes keep their numbers, names and references; what was free is free', t 
 	t.is(after.find(identity(14)), 0, 'another file may have its inode number by now');
 	t.true(after.is(removed, identity(14)));
 	t.is(tables.inoOf(file), before.tables.inoOf(file));
-	t.is(after.reference(identity(20), ROOT_NODE, named('new')), gone, 'the free number');
+	t.is(after.reference(identity(20), ROOT_NODE, named('new')), gone, 'reuses the free node ID');
 	t.true(after.reuseOf(gone) > reuse);
 	t.deepEqual(after.forget(file, 1), []);
 	t.is(after.find(identity(12)), file, 'one more reference');
-	t.deepEqual(after.forget(directory, 1), [], 'its file keeps it');
+	t.deepEqual(after.forget(directory, 1), [], 'its child keeps the directory alive');
 	t.deepEqual(after.forget(file, 1), [directory]);
 });
 
-test('handles keep numbers, descriptors and locks; texts go on; further ones get other numbers', t => {
+test('restores handles with their numbers, descriptors, locks and texts', t => {
 	const before = setUp();
 	const {handles, held} = before.tables;
 	const fd = openSync('/dev/null', 'r');

@@ -13,7 +13,7 @@ import {
 	virtualIno,
 } from '../../../src/overlay/virtual/sentinels.ts';
 
-test('nodes are virtual, below those of the table, and lead back to their names', t => {
+test('gives sentinels unique reserved node IDs that map back to their names', t => {
 	const inos = new Set<bigint>();
 	for (const [index, {name}] of SENTINELS.entries()) {
 		const nodeid = sentinelNode(Buffer.from(name))!;
@@ -27,7 +27,7 @@ test('nodes are virtual, below those of the table, and lead back to their names'
 	t.false(isVirtualNode(1) || isVirtualNode(FIRST_NODE));
 });
 
-test('which exist in which state of the gate', t => {
+test('shows the sentinels that match the state of the gate', t => {
 	const rows: readonly SentinelRow[] = SENTINELS;
 	const existing = (state: GateState, degraded: boolean): string =>
 		rows

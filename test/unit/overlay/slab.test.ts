@@ -1,4 +1,4 @@
-/** Blocks of bytes in shared memory. */
+/** The slab allocator in shared memory. */
 import test from 'ava';
 import fc from 'fast-check';
 import {createSlabBuffer, Slab, SLAB_MAX_BYTES} from '../../../src/overlay/tables/slab.ts';
@@ -24,7 +24,7 @@ test('blocks keep their bytes and never overlap', t => {
 	t.pass();
 });
 
-test('no room is 0; freed room is used again, larger blocks for smaller ones too', t => {
+test('returns 0 when full and reuses freed blocks, including larger ones', t => {
 	const slab = new Slab(createSlabBuffer(1024));
 	const big = slab.store(Buffer.alloc(1000));
 	t.not(big, 0);

@@ -1,4 +1,4 @@
-/** What is written aside: reads, cuts, appends; done again on another content; times; limits; descriptors come back. */
+/** Staged writes: reads, truncations, appends, rebasing, times, limits and descriptor cleanup. */
 import test from 'ava';
 import {CommitRules, createRulesBuffer} from '../../../src/overlay/tables/validator-patterns.ts';
 import {CONTENT_MAX_BYTES, type StagedFile} from '../../../src/overlay/tables/staged-file.ts';
@@ -18,7 +18,7 @@ const begun = (text: string): {table: StagingTable; staged: StagedFile} => {
 const write = (staged: StagedFile, text: string, offset: number): number =>
 	staged.write(WHO, Buffer.from(text), BigInt(Math.max(0, offset)), offset < 0, false);
 
-test('a handle has a slot while it is armed, its number alone opens it, all threads see it', t => {
+test("all threads see a handle's slot, under its exact number, while it stages writes", t => {
 	const cells = createStagingCells();
 	const table = new StagingTable(cells);
 	t.false(table.any);
@@ -27,13 +27,13 @@ test('a handle has a slot while it is armed, its number alone opens it, all thre
 	const other = new StagingTable(cells);
 	t.true(other.any);
 	t.true(other.of(FH)?.created);
-	// The same slot, another handle.
+	// A different handle with the same slot.
 	t.is(other.of((4 << 16) | 9), undefined);
 	other.disarm(FH);
 	t.false(table.any);
 });
 
-test('what was done is done again on a content that has changed since: appends are at its end', t => {
+test('rebases staged changes onto new content, with appends at its end', t => {
 	const {table, staged} = begun('one\n');
 	t.false(staged.dirty);
 	t.is(write(staged, 'two\n', -1), 4);
@@ -49,14 +49,14 @@ test('what was done is done again on a content that has changed since: appends a
 			['write', 'O'],
 		],
 	);
-	// The first is in the file already: it is not done again.
+	// The first change has been applied and is not repeated.
 	staged.done([...staged.changes()][0]!);
 	t.is(staged.rebase(Buffer.from('one\ntwo\n')), 0);
 	t.is(staged.content().toString(), 'One\ntwo\n');
 	table.disarm(FH);
 });
 
-test('a content that was cut to nothing is all there is; a refusal holds until the next change', t => {
+test('a truncation to 0 replaces the content, and a rejection lasts until the next change', t => {
 	const {table, staged} = begun('old');
 	staged.truncate(WHO, 0n);
 	t.true(staged.replaced && staged.onlyCut);
@@ -74,7 +74,7 @@ test('a content that was cut to nothing is all there is; a refusal holds until t
 	table.disarm(FH);
 });
 
-test('times that follow a write are kept, those before one are not', t => {
+test('keeps only times that were set after the last write', t => {
 	const {table, staged} = begun('');
 	write(staged, 'a', 0);
 	staged.noteTimes({mtime: {sec: -5n, nsec: 7}, atime: undefined});
@@ -86,7 +86,7 @@ test('times that follow a write are kept, those before one are not', t => {
 	table.disarm(FH);
 });
 
-test('a file that is too large is EFBIG, and no descriptor stays', t => {
+test('returns EFBIG for oversized content and leaks no descriptor', t => {
 	const descriptors = (): number => descriptorsTo('/memfd:hekafs-staged');
 	const before = descriptors();
 	const {table, staged} = begun('');
@@ -98,7 +98,7 @@ test('a file that is too large is EFBIG, and no descriptor stays', t => {
 	t.is(descriptors(), before);
 });
 
-test('rules reach every thread, and can be taken back', t => {
+test('publishes and clears validator patterns for all threads', t => {
 	const buffer = createRulesBuffer();
 	const [writer, reader] = [new CommitRules(buffer), new CommitRules(buffer)];
 	t.false(reader.any || reader.match(Buffer.from('a.json')));
@@ -110,7 +110,7 @@ test('rules reach every thread, and can be taken back', t => {
 	t.throws(() => writer.publish(['x'.repeat(2 << 20)]), {instanceOf: RangeError});
 });
 
-test('writes one behind the other are one change', t => {
+test('merges adjacent writes', t => {
 	const {table, staged} = begun('');
 	for (const [text, offset] of [
 		['a', -1],

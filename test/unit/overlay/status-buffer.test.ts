@@ -1,9 +1,9 @@
-/** The texts of the sentinels: exact, whole, and never disturbed by the writer. */
+/** The status buffer returns exact, consistent texts while a writer is active. */
 import {Worker} from 'node:worker_threads';
 import test from 'ava';
 import {Board, BOARD_MAX_BYTES, createBoardBuffer} from '../../../src/overlay/tables/status-buffer.ts';
 
-test('reads what was published; the time is that of the last change of that text', t => {
+test('returns each published text with the time of its last change', t => {
 	const board = new Board(createBoardBuffer(3), 3);
 	t.deepEqual(board.read(0), {text: Buffer.alloc(0), changedMs: 0});
 	board.publish(['a', 'äöü'], 1_700_000_000_123);
@@ -13,7 +13,7 @@ test('reads what was published; the time is that of the last change of that text
 	t.is(board.read(2).text.toString(), 'c');
 });
 
-test('of more than there is room for, the longest texts are cut', t => {
+test('truncates the longest texts when they exceed the buffer', t => {
 	const board = new Board(createBoardBuffer(3), 3);
 	const long = 'x'.repeat(BOARD_MAX_BYTES + 1);
 	board.publish([long, 'y', long]);
@@ -29,7 +29,7 @@ const board = new Board(workerData.buffer, 1);
 for (let i = 0; i < 3000; i++) board.publish([String.fromCharCode(97 + (i % 26)).repeat(1 + (i * 37) % 5000)]);
 `;
 
-test('a reader never sees half a text', async t => {
+test('never returns a torn text', async t => {
 	const buffer = createBoardBuffer(1);
 	const module = new URL('../../../src/overlay/tables/status-buffer.js', import.meta.url).href;
 	const url = new URL(`data:text/javascript,${encodeURIComponent(WRITER)}`);

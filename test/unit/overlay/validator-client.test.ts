@@ -1,8 +1,8 @@
-/** What a worker thread does itself, since the main thread may be late. */
+/** What a worker thread does itself in case the main thread is slow. */
 import test from 'ava';
 import {answer, Asking, type ValidationMessage} from '../../../src/overlay/validation/validator-client.ts';
 
-test('the kernel drops the attributes of an accepted file before the main thread is asked for the rest', t => {
+test('invalidates the attributes of a committed file before notifying the main thread', t => {
 	const done: string[] = [];
 	const post = (message: ValidationMessage): void => {
 		done.push(message.kind);

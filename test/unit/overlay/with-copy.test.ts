@@ -1,4 +1,4 @@
-/** Which operations the copy answers, and that a reading finds it when it becomes current meanwhile. */
+/** Which operations the mirror serves, and how reads follow a switch to it. */
 import test from 'ava';
 import {type Caller, type FilesystemOps} from '../../../src/fuse/filesystem.ts';
 import {
@@ -18,7 +18,7 @@ const NODE = 70;
 const MOUNT = 3;
 const caller = {uid: 0, gid: 0, pid: 1} as Caller;
 
-/** Operations each of which says where it was called. */
+/** Creates operations that record where they were called. */
 const saying = (said: string[], where: string, result: () => number): FilesystemOps =>
 	new Proxy({} as FilesystemOps, {
 		get: (_target, name: string) => () => {
@@ -34,14 +34,14 @@ const build = (mountResult: (root: CurrentRoot) => number) => {
 	const root = new CurrentRoot(createRootCells());
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	const mount = saying(said, 'mount', () => mountResult(root));
-	// A proxy that answers every name stands for the operations; no literal of that type could.
-	const copy = saying(said, 'copy', () => 7) as unknown as CopyOperations;
+	// Cast: the proxy provides every operation, which a literal of that type could not.
+	const copy = saying(said, 'mirror', () => 7) as unknown as CopyOperations;
 	return {said, root, ops: withCopy(mount, copy, root)};
 };
 
 const serveCopy = (root: CurrentRoot) => root.attach(copyGeneration(4), Buffer.alloc(STATX_SIZE), false);
 
-test('the mount answers while it is current, the copy while that is', t => {
+test('sends reads to the mount or the mirror, whichever is current', t => {
 	const {said, root, ops} = build(() => 5);
 	t.is(ops.read(caller, NODE, 1, 0n, 0, Buffer.alloc(1)), 5);
 	serveCopy(root);
@@ -49,19 +49,19 @@ test('the mount answers while it is current, the copy while that is', t => {
 	t.is(ops.lookup(caller, NODE, Buffer.from('x')), 7);
 	root.attach(MOUNT, Buffer.alloc(STATX_SIZE), false);
 	t.is(ops.read(caller, NODE, 1, 0n, 0, Buffer.alloc(1)), 5);
-	t.deepEqual(said, ['mount read', 'copy read', 'copy lookup', 'mount read']);
+	t.deepEqual(said, ['mount read', 'mirror read', 'mirror lookup', 'mount read']);
 });
 
-test('a reading during which the copy becomes current is answered from it', t => {
+test('retries a read on the mirror if it becomes current meanwhile', t => {
 	const {said, ops} = build(root => {
 		serveCopy(root);
 		return COPY_SERVES;
 	});
 	t.is(ops.getattr(caller, NODE, 0), 7);
-	t.deepEqual(said, ['mount getattr', 'copy getattr']);
+	t.deepEqual(said, ['mount getattr', 'mirror getattr']);
 });
 
-test('the mount keeps what is not a reading: changes, opens for writing, the root, the end of locks', t => {
+test('keeps mutations, write opens, the root and FLUSH on the mount', t => {
 	const {said, root, ops} = build(() => -30);
 	serveCopy(root);
 	t.is(ops.unlink(caller, NODE, Buffer.from('x')), -30);
@@ -69,19 +69,19 @@ test('the mount keeps what is not a reading: changes, opens for writing, the roo
 	t.is(ops.open(caller, NODE, O.RDONLY, false), 7);
 	ops.getattr(caller, ROOT_NODE, 0);
 	t.is(ops.flush(caller, NODE, 1, 9n), -30);
-	t.deepEqual(said, ['mount unlink', 'mount open', 'copy open', 'mount getattr', 'mount flush']);
+	t.deepEqual(said, ['mount unlink', 'mount open', 'mirror open', 'mount getattr', 'mount flush']);
 });
 
-test('what was flushed while the copy serves is no error of the client', t => {
+test('FLUSH succeeds while the mirror is current', t => {
 	const {root, ops} = build(() => COPY_SERVES);
 	serveCopy(root);
 	t.is(ops.flush(caller, NODE, 1, 9n), 0);
 });
 
-test('a lock that is given back while the servers are away is given back by the copy', t => {
+test('releases a lock through the mirror while the servers are down', t => {
 	const {said, ops} = build(() => -ERRNO.ENOTCONN);
 	const lock = {fh: 1, owner: 9n, start: 0n, end: 9n, pid: 1, flock: false, request: 1};
 	t.is(ops.setlk(caller, NODE, {...lock, type: F.WRLCK}), -ERRNO.ENOTCONN);
 	t.is(ops.setlk(caller, NODE, {...lock, type: F.UNLCK}), 7);
-	t.deepEqual(said, ['mount setlk', 'mount setlk', 'copy setlk']);
+	t.deepEqual(said, ['mount setlk', 'mount setlk', 'mirror setlk']);
 });

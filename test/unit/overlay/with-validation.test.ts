@@ -1,4 +1,4 @@
-/** Validated files: several clients that write to one file, and what becomes of a file that was made for refused content. */
+/** Validated files: concurrent writers, lost replies, and removal of files that were created for rejected content. */
 import test from 'ava';
 import {
 	type Caller,
@@ -50,17 +50,17 @@ const TO_NOTHING: SetAttr = {
 	killSuidgid: false,
 };
 
-/** A backing with room for one name, whose files are validated: `bad` and nothing at all are refused. */
+/** A fake backing with a single validated name. Content that is empty or contains `bad` is rejected. */
 class OneName {
 	content: Buffer | undefined;
 	readonly checked: string[] = [];
-	/** What is found below a name that moves. */
+	/** The files below a renamed name. */
 	below: readonly FoundFile[] = [];
-	/** What the next write returns although it is done. */
+	/** Error that the next write returns although it takes effect. */
 	lostAnswer = 0;
-	/** Whether a hekafsd that was killed had the same request. */
+	/** Whether requests are resent after a crash. */
 	isRepeated = false;
-	/** Called when a write is done, and not answered yet. */
+	/** Called after a write takes effect and before its reply. */
 	onWritten = (): void => undefined;
 	readonly stagingCells = createStagingCells();
 	accepts = (text: string): boolean => text !== '' && !text.includes('bad');
@@ -89,7 +89,7 @@ class OneName {
 			const content = this.content ?? Buffer.alloc(0);
 			return content.length > CONTENT_MAX_BYTES ? -ERRNO.EFBIG : content;
 		};
-		// The casts: of these classes only the named methods are used here, and the rest needs a mount.
+		// Casts: only these methods are used here, and the rest needs a mount.
 		const sources = {ofHandle: read, ofNode: read, below: () => this.below} as unknown as Sources;
 		const guard = {
 			memoryOnly: false,
@@ -105,7 +105,7 @@ class OneName {
 		return this.content?.toString();
 	}
 
-	/** As `echo TEXT > a.json`, up to the write. @returns what `close` and `release` take */
+	/** Acts like `echo TEXT > a.json` up to the write. Returns the open file or a negative errno. */
 	make(text: string): {readonly nodeid: number; readonly fh: number} | number {
 		const made = this.ops.create(caller, ROOT_NODE, NAME, O.WRONLY, 0o644, 0);
 		if (typeof made === 'number') return made;
@@ -123,12 +123,12 @@ class OneName {
 		if (text !== '') this.ops.write(caller, nodeid, fh, 0n, flags, Buffer.from(text), false);
 	}
 
-	/** @returns what close(2) returns */
+	/** Returns the result of close(2). */
 	close({nodeid, fh}: {readonly nodeid: number; readonly fh: number}): number {
 		return this.ops.flush(caller, nodeid, fh, 0n);
 	}
 
-	/** What the kernel does after close(2), at some time. */
+	/** Sends the RELEASE that follows close(2) asynchronously. */
 	release({nodeid, fh}: {readonly nodeid: number; readonly fh: number}): void {
 		this.ops.release(caller, nodeid, fh, undefined);
 	}
@@ -179,7 +179,7 @@ class OneName {
 				const made = entry();
 				return {entry: made, open: open(made.nodeid, flags)};
 			},
-			// As the mount does while anybody has the file open, even without a name.
+			// Like the mount, allow opening an unlinked file that is still open.
 			open: (_caller, nodeid, flags) => open(nodeid, flags),
 			unlink: () => {
 				this.#inodes.unnamed(node(), ROOT_NODE, NAME, true);
@@ -212,20 +212,20 @@ class OneName {
 	}
 }
 
-/** The handle of an open that must not fail. */
+/** Unwraps the result of an operation that must succeed. */
 const opened = <T>(result: T | number): T => {
 	if (typeof result === 'number') throw new Error(`errno ${-result}`);
 	return result;
 };
 
-test('a file that was made for refused content is removed, but not while others write to it', t => {
+test('keeps a file created for rejected content while other writers have it open', t => {
 	const files = new OneName();
 	const first = opened(files.make(''));
 	files.close(first);
 	const second = opened(files.open(first.nodeid));
 	files.write(second, 'good');
 	files.release(first);
-	t.is(files.text, '', 'it stays for the second');
+	t.is(files.text, '', 'the file stays for the second writer');
 	t.is(files.close(second), 0);
 	files.release(second);
 	t.is(files.text, 'good');
@@ -248,7 +248,7 @@ test('the last of several writers removes the file if nothing was accepted', t =
 	}
 });
 
-test('who opens a removed file by the name that the kernel still knows is to look again', t => {
+test('returns ESTALE for an open of a discarded file through a cached dentry', t => {
 	const files = new OneName();
 	const first = opened(files.make('bad'));
 	files.release(first);
@@ -259,7 +259,7 @@ test('who opens a removed file by the name that the kernel still knows is to loo
 	t.is(files.text, 'good');
 });
 
-test('a line whose answer was lost is not appended again', t => {
+test('does not repeat an append whose reply was lost', t => {
 	for (const lost of [ERRNO.EIO, ERRNO.ENOTCONN]) {
 		const files = new OneName();
 		const first = opened(files.make('one\n'));
@@ -275,7 +275,7 @@ test('a line whose answer was lost is not appended again', t => {
 	}
 });
 
-test('nor is one that was being appended when hekafsd was killed', t => {
+test('does not repeat an append that was in flight during a crash', t => {
 	const files = new OneName();
 	const first = opened(files.make('one\n'));
 	files.close(first);
@@ -295,7 +295,7 @@ test('nor is one that was being appended when hekafsd was killed', t => {
 	t.is(files.text, 'one\ntwo\n');
 });
 
-test('a file that a killed hekafsd has made is opened, and removed with refused content', t => {
+test('opens a file that a crashed hekafsd created, and removes it if its content is rejected', t => {
 	const files = new OneName();
 	files.backing.create!(caller, ROOT_NODE, NAME, O.RDONLY, 0o644, 0);
 	files.isRepeated = true;
@@ -305,7 +305,7 @@ test('a file that a killed hekafsd has made is opened, and removed with refused 
 	t.is(files.content, undefined);
 });
 
-test('a file is emptied by who opened it for that and wrote nothing, unless others have saved it meanwhile', t => {
+test('applies a bare O_TRUNC on release unless another client has saved the file since', t => {
 	const files = new OneName();
 	files.accepts = () => true;
 	const first = opened(files.make('old'));
@@ -328,7 +328,7 @@ test('a file is emptied by who opened it for that and wrote nothing, unless othe
 	t.is(files.text, '');
 });
 
-test('a file that is too large for validators can be emptied, by its name and while it is open', t => {
+test('truncates an oversized file to 0 by name and by handle', t => {
 	const files = new OneName();
 	files.accepts = text => text === '';
 	const first = opened(files.make(''));
@@ -346,7 +346,7 @@ test('a file that is too large for validators can be emptied, by its name and wh
 	t.is(files.text, '');
 });
 
-test('a directory that takes validators too long is to be copied, a single file is not', t => {
+test('returns EXDEV when validating a renamed directory takes too long', t => {
 	const now = performance.now.bind(performance);
 	let passedMs = 0;
 	performance.now = () => passedMs;
@@ -369,7 +369,7 @@ test('a directory that takes validators too long is to be copied, a single file 
 	t.is(move(['']), 0);
 });
 
-test('the kernel keeps no size of a file while a client has another one staged', t => {
+test('disables attribute caching while content is staged', t => {
 	const files = new OneName();
 	const first = opened(files.make('good'));
 	const {nodeid, fh} = first;
