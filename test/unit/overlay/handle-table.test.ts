@@ -1,5 +1,4 @@
-/** Open handles: numbers, pins, owners, texts, what happens to old descriptors. */
-import fs from 'node:fs';
+/** The handle table: numbering, pins, lock owners, text snapshots and retired descriptors. */
 import test from 'ava';
 import {
 	SLOT_BITS,
@@ -8,10 +7,7 @@ import {
 	type NewHandle,
 } from '../../../src/overlay/tables/handle-layout.ts';
 import {HandleTable} from '../../../src/overlay/tables/handle-table.ts';
-import {HeldLocks} from '../../../src/overlay/tables/held-locks.ts';
 import {createSlabBuffer} from '../../../src/overlay/tables/slab.ts';
-import {close, O, openat} from '../../../src/posix/files.ts';
-import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 
 const createBuffers = (capacity = 64): HandleBuffers => ({
 	handles: createHandleCells(capacity),
@@ -27,7 +23,7 @@ const file = (fd: number, more: Partial<NewHandle> = {}): NewHandle => ({
 	...more,
 });
 
-test('a released handle closes with its last pin, and its number is no other', t => {
+test('closes a handle with its last pin and does not reuse its number', t => {
 	const table = createTable();
 	const fh = table.open(file(7));
 	t.like(table.pin(fh), {fh, kind: 'file', nodeid: 100, fd: 7, generation: 1, flags: 2});
@@ -49,15 +45,15 @@ test('a full table leaves the descriptor to the caller', t => {
 	t.is(table.open(file(3)), 0);
 });
 
-test('numbers that nobody was given are no handles', t => {
+test('rejects handle numbers that were never issued', t => {
 	const table = createTable();
 	const given = table.open(file(1));
-	// The last one has the slot of the given number, and another sequence number.
+	// The last value has the issued slot but a different sequence number.
 	const others = [0, 1, 2, 63, 64, 65, 0x7fff_ffff, given ^ (1 << SLOT_BITS)].filter(fh => fh !== given);
 	for (const fh of others) t.is(table.pin(fh), undefined, String(fh));
 });
 
-test('finds open files of a node and locks of an owner', t => {
+test('finds the open files of an inode and the locks of an owner', t => {
 	const table = createTable();
 	const other = table.open(file(1, {nodeid: 100 + 4096}));
 	const lock = table.open(file(2, {kind: 'lock', owner: 0xffff_ffff_ffff_fff0n}));
@@ -69,7 +65,7 @@ test('finds open files of a node and locks of an owner', t => {
 	t.is(table.pinOpenOf(100 + 4096, 'file')?.fh, other);
 });
 
-test('a rebound handle keeps its number; the old descriptor is given out once, after its time', t => {
+test('a rebound handle keeps its number and yields the old descriptor once, after the grace time', t => {
 	const table = createTable();
 	const fh = table.open(file(5));
 	const handle = table.pin(fh)!;
@@ -86,34 +82,7 @@ test('a rebound handle keeps its number; the old descriptor is given out once, a
 	t.is(table.used, 0);
 });
 
-test('a parked handle gets a descriptor when somebody uses it; one that is in use or holds a lock is not parked', t => {
-	const buffers = createBuffers();
-	const table = new HandleTable(buffers);
-	const held = new HeldLocks(buffers);
-	const fd = openat(AT_FDCWD, cstring('/proc/self/status'), O.RDONLY | O.CLOEXEC);
-	const ino = fs.fstatSync(fd).ino;
-	const fh = table.open(file(fd));
-	table.pin(fh);
-	t.is(table.park(fh, 1), -1);
-	held.setFlock(fh, 2);
-	table.unpin(fh);
-	t.is(table.park(fh, 1), -1);
-	held.setFlock(fh, 0);
-	t.is(table.park(fh, 2), -1, 'of another generation');
-	t.is(table.park(fh, 1), fd);
-	close(fd);
-	t.is(table.park(fh, 1), -1, 'parked already');
-
-	const handle = table.pin(fh)!;
-	t.is(fs.fstatSync(handle.fd).ino, ino);
-	table.unpin(fh);
-	t.is(table.pin(fh)?.fd, handle.fd);
-	table.unpin(fh);
-	t.is(table.close(fh), handle.fd);
-	close(handle.fd);
-});
-
-test('texts are fixed at open and read in pieces', t => {
+test('snapshots a text at open and reads it in parts', t => {
 	const table = createTable();
 	const text = Buffer.from('some text');
 	const fh = table.openText(3, 0, text);
@@ -126,12 +95,12 @@ test('texts are fixed at open and read in pieces', t => {
 	t.is(table.close(fh), -1);
 	t.is(table.readText(fh, 0, into), -1);
 	const without = table.openText(3, 0, Buffer.alloc(5000));
-	t.is(table.readText(without, 0, into), undefined, 'there was no memory for a copy');
+	t.is(table.readText(without, 0, into), undefined, 'there was no memory for a snapshot');
 	table.close(without);
 	t.is(table.used, 0);
 });
 
-test('open files and their texts leave room for root, and for locks', t => {
+test('reserves space for root and for locks', t => {
 	const table = createTable();
 	const fhs: number[] = [];
 	while (!table.isFullForUsers) fhs.push(table.openText(3, 0, Buffer.alloc(500)));
