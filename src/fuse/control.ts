@@ -1,47 +1,49 @@
-/** The state that a session's threads share: counters, and the table of requests in flight, one slot per worker. */
+/**
+ * The state that a session's threads share: counters, and the table of in-flight requests with one slot per worker.
+ */
 import {steadyMs} from '../util/steady-clock.ts';
 import {OPCODE, OPCODE_LIMIT} from './wire/abi.ts';
 
-/** Why a session ended; the cell holds the index, 0 while it runs. */
+/** Why a session ended. The header stores the index, which is 0 while the session runs. */
 const END_REASONS = ['running', 'unmounted', 'aborted', 'failed'] as const;
 export type EndReason = Exclude<(typeof END_REASONS)[number], 'running'>;
 
-/** Header cells. */
+/** Indexes of the header fields. */
 const END = 0;
 /**
- * Workers that read from the device, wait for their turn to read, or run something local. A worker leaves this count before it runs
- * something that may hang.
+ * Number of free workers: those that read from the device, wait to become the reader, or run a local request. A worker
+ * leaves this count before it runs a request that may hang.
  */
 const FREE = 1;
 const LIVE = 2;
 const MAY_RETIRE = 3;
 const REFUSED = 4;
-/** 1: no worker reads from the device. */
+/** 1 while no worker may read from the device. */
 const PAUSED = 5;
-/** Workers that read from the device, or deal with a request. */
+/** Number of workers that are reading from the device or handling a request. */
 const BUSY = 6;
 const USED_SLOTS = 7;
 const HEADER_CELLS = 16;
 
-/** Cells of one worker's slot. The state word is a sequence number times 4 plus one of the codes below. */
+/** Indexes of the fields in a worker's slot. STATE is a sequence number times 4, plus IDLE, RUNNING or ANSWERED. */
 const STATE = 0;
 const UNIQUE_LOW = 1;
 const UNIQUE_HIGH = 2;
 const REQUEST_OPCODE = 3;
 const STARTED = 4;
-/** 1 while this worker is part of FREE. */
+/** 1 while this worker is counted in FREE. */
 const COUNTED = 5;
 const REQUESTS = 6;
 const LIFE = 7;
 const CLIENT = 8;
 const HANDLE = 9;
 const NODE = 10;
-/** The number of the last request that this worker has read, whether it runs it or not. */
+/** The unique ID of the last request that this worker read, even if another worker runs it. */
 const READ_LOW = 11;
 const READ_HIGH = 12;
 const SLOT_CELLS = 16;
 
-/** A worker's life. */
+/** Phases of a worker's life cycle. */
 const STARTING = 0;
 const SERVING = 1;
 const RETIRED = 2;
@@ -49,12 +51,12 @@ const LEFT = 3;
 const LIVES = ['starting', 'serving', 'retired', 'left'] as const;
 export type WorkerLife = (typeof LIVES)[number];
 
-/** A file handle that a client gives back. */
+/** The file handle in a RELEASE request. */
 export interface Released {
 	readonly nodeid: number;
 	readonly fh: number;
 }
-/** The number of a request that hekafsd has made up. The kernel has none that high, and ignores the answer. */
+/** The unique ID of requests that hekafsd synthesizes. The kernel never gets that high, and ignores the reply. */
 export const OWN_REQUEST = 1n << 62n;
 const NO_FILE: Released = {nodeid: 0, fh: -1};
 
@@ -63,35 +65,40 @@ const IDLE = 0;
 const RUNNING = 1;
 const ANSWERED = 2;
 
-/** An interrupt that can't be acted on yet. Its cell is free, being written, or ready to be read. */
+/** States of an entry in the table of deferred interrupts: free, being written, or ready. */
 const PENDING_FREE = 0;
 const PENDING_CLAIMED = 1;
 const PENDING_SET = 2;
 const PENDING_CELLS = 4;
 const PENDING_SLOTS = 256;
 
+/** A snapshot of a running request that has no reply yet. */
 export interface InFlight {
 	readonly slot: number;
-	/** The state word when this was read: `claimAnswer` succeeds only while it is still the same. */
+	/** The slot's STATE at the time of the snapshot. `claimReply` succeeds only while it is unchanged. */
 	readonly state: number;
 	readonly opcode: number;
 	readonly uniqueLow: number;
 	readonly uniqueHigh: number;
 	readonly runningMs: number;
-	/** The client's thread; 0: not known. */
+	/** The client's thread ID; 0 if unknown. */
 	readonly client: number;
 }
 
+/** Allocates the shared memory for a `ControlBlock`. */
 export const createControlBuffer = (maxWorkers: number): SharedArrayBuffer =>
 	new SharedArrayBuffer(
 		4 * (HEADER_CELLS + OPCODE_LIMIT + PENDING_SLOTS * PENDING_CELLS + maxWorkers * SLOT_CELLS),
 	);
 
-/** A view of the shared state; any thread. Methods about a slot are for the worker that owns it unless they say so. */
+/**
+ * A thread's view of the shared session state. Unless stated otherwise, only the worker that owns a slot may call the
+ * methods that take one.
+ */
 export class Control {
 	readonly #cells: Int32Array;
 	readonly maxWorkers: number;
-	/** Milliseconds, as `steadyMs`. */
+	/** The clock, in milliseconds that wrap at 32 bits like `steadyMs`. */
 	readonly now: () => number;
 	static readonly #deadlines = HEADER_CELLS;
 	static readonly #pending = HEADER_CELLS + OPCODE_LIMIT;
@@ -103,16 +110,17 @@ export class Control {
 		this.maxWorkers = (this.#cells.length - Control.#slots) / SLOT_CELLS;
 	}
 
-	/** Ends the session; the first reason stays. */
+	/** Ends the session. Only the first reason is recorded. */
 	end(reason: EndReason): void {
 		Atomics.compareExchange(this.#cells, END, 0, END_REASONS.indexOf(reason));
 	}
+	/** Why the session ended; undefined while it runs. */
 	get ended(): EndReason | undefined {
 		const reason = END_REASONS[Atomics.load(this.#cells, END)];
 		return reason === 'running' ? undefined : reason;
 	}
 
-	/** Whether no worker reads further requests: another process is to do so. */
+	/** Whether reading from the device is suspended for a handover to another process. */
 	get isPaused(): boolean {
 		return Atomics.load(this.#cells, PAUSED) === 1;
 	}
@@ -120,55 +128,67 @@ export class Control {
 		Atomics.store(this.#cells, PAUSED, yes ? 1 : 0);
 	}
 
-	/** How many workers wait for a request, or deal with one. */
+	/** The number of workers that are reading from the device or handling a request. */
 	get busy(): number {
 		return Atomics.load(this.#cells, BUSY);
 	}
 
-	/** To be called before a worker takes a request, wherever it lies. */
+	/** Counts this worker as busy. Call it before taking a request from the device or a queue. */
 	beginWork(): void {
 		Atomics.add(this.#cells, BUSY, 1);
 	}
 
-	/** To be called when the worker has dealt with it. */
+	/** Undoes `beginWork` once the request is handled. */
 	endWork(): void {
 		Atomics.sub(this.#cells, BUSY, 1);
 	}
 
-	/** As `beginWork`, for a request that is still to be read from the device. @returns false while paused: then `endWork` is not due */
+	/**
+	 * Counts this worker as busy before it reads from the device.
+	 * @returns false while the session is paused; the caller must then neither read nor call `endWork`.
+	 */
 	beginReading(): boolean {
-		// Counted before the look, so that who pauses misses nobody.
+		// Increment before checking the flag, so that the pausing thread cannot miss a reader.
 		this.beginWork();
 		if (!this.isPaused) return true;
 		this.endWork();
 		return false;
 	}
 
-	/** The deadline of requests of this kind; 0: none. */
+	/** Returns the deadline for an opcode; 0 if it has none. */
 	deadlineMs(opcode: number): number {
 		return this.#cells[Control.#deadlines + (opcode & (OPCODE_LIMIT - 1))]!;
 	}
+	/** Main thread: sets the deadline for an opcode; 0 disables it. */
 	setDeadlineMs(opcode: number, deadlineMs: number): void {
 		this.#cells[Control.#deadlines + opcode] = deadlineMs;
 	}
 
+	/** The number of free workers. */
 	get free(): number {
 		return Atomics.load(this.#cells, FREE);
 	}
+	/** The number of workers that were started and have neither retired nor died. */
 	get live(): number {
 		return Atomics.load(this.#cells, LIVE);
 	}
+	/** Allows surplus workers to exit. Set by the watchdog. */
 	set mayRetire(yes: boolean) {
 		Atomics.store(this.#cells, MAY_RETIRE, yes ? 1 : 0);
 	}
+	/** The number of requests that were rejected because the queue was full. */
 	get refused(): number {
 		return Atomics.load(this.#cells, REFUSED);
 	}
+	/** Increments `refused`. */
 	countRefused(): void {
 		Atomics.add(this.#cells, REFUSED, 1);
 	}
 
-	/** No worker has ever had this slot or a later one. Most sessions use a few of 128, and are looked at every second. */
+	/**
+	 * The high-water mark of slots in use. It shortens the periodic scans, since most sessions use only a few of the
+	 * 128.
+	 */
 	get usedSlots(): number {
 		return Atomics.load(this.#cells, USED_SLOTS);
 	}
@@ -177,13 +197,16 @@ export class Control {
 		return Control.#slots + slot * SLOT_CELLS;
 	}
 
-	/** Joins the free workers. */
+	/** Counts this worker as free. */
 	enterFree(slot: number): void {
 		this.#cells[this.#slot(slot) + COUNTED] = 1;
 		Atomics.add(this.#cells, FREE, 1);
 	}
 
-	/** Leaves the free workers, unless this is the last one of them. @returns whether it left */
+	/**
+	 * Stops counting this worker as free, unless it is the last free one.
+	 * @returns Whether the worker may now run a request that can hang.
+	 */
 	leaveFree(slot: number): boolean {
 		if (Atomics.sub(this.#cells, FREE, 1) <= 1) {
 			Atomics.add(this.#cells, FREE, 1);
@@ -193,11 +216,14 @@ export class Control {
 		return true;
 	}
 
-	/** Retires a surplus worker that is free, when `steady` free ones remain. @returns whether it is to end */
+	/**
+	 * Retires this free worker if at least `minWorkers` free ones remain.
+	 * @returns Whether the worker must exit.
+	 */
 	retire(slot: number, steady: number): boolean {
 		const cells = this.#cells;
 		if (Atomics.load(cells, MAY_RETIRE) === 0) return false;
-		// By compare-exchange, so that FREE is never too low for a moment, in which another worker could take itself for the last one.
+		// Use compare-exchange: if FREE were briefly too low, another worker could conclude that it is the last free one.
 		if (!this.#decrementAbove(LIVE, steady)) return false;
 		if (!this.#decrementAbove(FREE, steady)) {
 			Atomics.add(cells, LIVE, 1);
@@ -216,31 +242,32 @@ export class Control {
 		}
 	}
 
-	/** Called when a worker begins to serve. LIVE was incremented when it was started. */
+	/** Marks a worker as serving and free. `prepareSlot` has already counted it in LIVE. */
 	startServing(slot: number): void {
 		Atomics.store(this.#cells, this.#slot(slot) + LIFE, SERVING);
 		this.enterFree(slot);
 	}
 
-	/** Called when a worker's loop ends with the session. */
+	/** Records that a worker's loop ended with the session. */
 	stopServing(slot: number): void {
 		Atomics.compareExchange(this.#cells, this.#slot(slot) + LIFE, SERVING, LEFT);
 	}
 
-	/** Main thread: a slot gets a new worker. */
+	/** Main thread: assigns a slot to a worker that is about to start. */
 	prepare(slot: number): void {
 		if (slot >= this.usedSlots) Atomics.store(this.#cells, USED_SLOTS, slot + 1);
 		Atomics.store(this.#cells, this.#slot(slot) + LIFE, STARTING);
 		Atomics.add(this.#cells, LIVE, 1);
 	}
 
+	/** Any thread: returns the life-cycle phase of the worker in a slot. */
 	life(slot: number): WorkerLife {
 		return LIVES[Atomics.load(this.#cells, this.#slot(slot) + LIFE)] ?? 'left';
 	}
 
 	/**
-	 * Main thread: removes a thread from the counts after it has ended without retiring.
-	 * @returns the request that it was running
+	 * Main thread: removes a worker that exited without retiring from the counts.
+	 * @returns The request that the worker was running, if any.
 	 */
 	cleanUp(slot: number): InFlight | undefined {
 		const at = this.#slot(slot);
@@ -251,10 +278,10 @@ export class Control {
 	}
 
 	/**
-	 * Records the request that this worker now runs.
-	 * @param sinceMs when it was read from the device, by `now`
-	 * @param client as in `InFlight`
-	 * @param file its node and its file handle
+	 * Records the request that this worker is about to run.
+	 * @param sinceMs When the request was read from the device, by `now`.
+	 * @param client The client's thread ID; 0 if unknown.
+	 * @param file The request's node ID and file handle, which crash recovery needs for RELEASE.
 	 */
 	begin(
 		slot: number,
@@ -278,8 +305,8 @@ export class Control {
 	}
 
 	/**
-	 * Called when the request is done.
-	 * @returns false when another thread has answered it meanwhile
+	 * Marks this worker's request as finished.
+	 * @returns false if another thread has already replied to it.
 	 */
 	finish(slot: number): boolean {
 		const at = this.#slot(slot) + STATE;
@@ -291,23 +318,23 @@ export class Control {
 		return false;
 	}
 
-	/** Whether another thread has answered the request that runs in this slot. */
+	/** Whether another thread has replied to the request that runs in this slot. */
 	isAnswered(slot: number): boolean {
 		return (Atomics.load(this.#cells, this.#slot(slot) + STATE) & CODE_MASK) === ANSWERED;
 	}
 
-	/** Any thread: differs for each request that runs in a slot; 0 while none does. */
+	/** Any thread: returns a value that differs for each request run in a slot; 0 while the slot is idle. */
 	runningMark(slot: number): number {
 		const state = Atomics.load(this.#cells, this.#slot(slot) + STATE);
 		return (state & CODE_MASK) === IDLE ? 0 : state;
 	}
 
-	/** Whether the kernel has given out the request that runs in this slot a second time, since the first process was killed. */
+	/** Whether the kernel resent the request in this slot (FUSE_NOTIFY_RESEND) after the previous process was killed. */
 	isRepeated(slot: number): boolean {
 		return this.#cells[this.#slot(slot) + UNIQUE_HIGH]! < 0;
 	}
 
-	/** The files that are being released now. */
+	/** The handles of all RELEASE requests in progress. */
 	get released(): readonly Released[] {
 		const cells = this.#cells;
 		return this.#everySlot()
@@ -317,7 +344,7 @@ export class Control {
 			.map(at => ({nodeid: cells[at + NODE]!, fh: cells[at + HANDLE]!}));
 	}
 
-	/** The numbers of the requests that each worker has last read, and last run. */
+	/** The unique IDs of the requests that each worker last read and last ran. */
 	get lastRequests(): readonly bigint[] {
 		const numberAt = (low: number, high: number): bigint =>
 			(BigInt(this.#cells[high]! >>> 0) << 32n) | BigInt(this.#cells[low]! >>> 0);
@@ -330,7 +357,7 @@ export class Control {
 		return Array.from({length: this.maxWorkers}, (_, slot) => this.#slot(slot));
 	}
 
-	/** Counts a request that this worker has read. */
+	/** Counts a request that this worker has read, and records its unique ID. */
 	countRequest(slot: number, uniqueLow: number, uniqueHigh: number): void {
 		const at = this.#slot(slot);
 		this.#cells[at + REQUESTS]!++;
@@ -338,7 +365,7 @@ export class Control {
 		this.#cells[at + READ_HIGH] = uniqueHigh;
 	}
 
-	/** Any thread: the unanswered request that runs in a slot. */
+	/** Any thread: returns the request that runs in a slot, unless it already has a reply. */
 	inFlight(slot: number): InFlight | undefined {
 		const cells = this.#cells;
 		const at = this.#slot(slot);
@@ -356,8 +383,8 @@ export class Control {
 	}
 
 	/**
-	 * Any thread: takes over the answer to a request.
-	 * @returns false when the request has ended meanwhile
+	 * Any thread: claims the exclusive right to reply to a request.
+	 * @returns false if the request has finished or been claimed since the snapshot.
 	 */
 	claimAnswer(request: InFlight): boolean {
 		const at = this.#slot(request.slot) + STATE;
@@ -365,7 +392,10 @@ export class Control {
 		return Atomics.compareExchange(this.#cells, at, request.state, answered) === request.state;
 	}
 
-	/** Remembers an interrupt for the watchdog. If the table is full, the interrupt is lost, and the request ends at its deadline. */
+	/**
+	 * Defers an interrupt to the watchdog. If the table is full, the interrupt is dropped and the request ends at its
+	 * deadline.
+	 */
 	addInterrupt(uniqueLow: number, uniqueHigh: number): void {
 		const cells = this.#cells;
 		for (let i = 0; i < PENDING_SLOTS; i++) {
@@ -379,7 +409,7 @@ export class Control {
 		}
 	}
 
-	/** Watchdog: calls `settled` for each remembered interrupt, and forgets those for which it returns true. */
+	/** Watchdog: calls `handle` for each deferred interrupt, and removes those for which it returns true. */
 	forEachInterrupt(settled: (uniqueLow: number, uniqueHigh: number, ageMs: number) => boolean): void {
 		const cells = this.#cells;
 		for (let i = 0; i < PENDING_SLOTS; i++) {
@@ -390,7 +420,7 @@ export class Control {
 		}
 	}
 
-	/** Requests read so far by all workers, and how many run now. */
+	/** Returns the number of requests that all workers have read so far, and the number now running. */
 	totals(): {readonly requests: number; readonly inFlight: number} {
 		let requests = 0;
 		let inFlight = 0;

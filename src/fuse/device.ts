@@ -1,4 +1,4 @@
-/** /dev/fuse, the mount itself, and the connection's control directory: everything about a session except its requests. */
+/** Opens /dev/fuse, mounts it, performs the INIT handshake, and tears the mount down. */
 import fs from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
@@ -20,34 +20,44 @@ export interface FuseMountOptions extends Pick<InitOptions, 'maxWrite'> {
 	readonly defaultPermissions: boolean;
 }
 
-/** Resolves all but the last component, which may be a mount that hangs or is dead: that one is never touched. */
+/**
+ * Makes a mount point absolute and resolves its symbolic links. The last component is never accessed, because it may
+ * be a hung or dead mount.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED if the parent directory cannot be resolved.
+ */
 export const resolveMountpoint = (mountpoint: string): string => {
 	const absolute = path.resolve(mountpoint);
 	try {
 		return path.join(fs.realpathSync(path.dirname(absolute)), path.basename(absolute));
 	} catch (cause) {
-		throw new HekafsError('HEKAFS_MOUNT_FAILED', `can't resolve the mount point ${mountpoint}`, {cause});
+		throw new HekafsError('HEKAFS_MOUNT_FAILED', `cannot resolve the mount point ${mountpoint}`, {cause});
 	}
 };
 
-/** Opens the device. @returns the descriptor */
+/**
+ * Opens /dev/fuse and returns the descriptor.
+ * @throws HekafsError HEKAFS_NO_FUSE
+ */
 export const openDevice = (): number => {
 	const fd = openat(AT_FDCWD, cstring('/dev/fuse'), O.RDWR | O.CLOEXEC);
 	if (fd >= 0) return fd;
-	throw new HekafsError('HEKAFS_NO_FUSE', `can't open /dev/fuse: ${errnoName(fd)}`, {
-		remedy: 'Load the kernel module with "modprobe fuse", or give the container the device /dev/fuse.',
+	throw new HekafsError('HEKAFS_NO_FUSE', `cannot open /dev/fuse: ${errnoName(fd)}`, {
+		remedy: 'Load the kernel module with "modprobe fuse". In a container, pass in the device /dev/fuse.',
 	});
 };
 
 const REMEDIES: Readonly<Record<number, string>> = {
 	[ERRNO.EPERM]: 'Run as root with CAP_SYS_ADMIN.',
 	[ERRNO.ENOENT]: 'Create the directory.',
-	[ERRNO.ENOTDIR]: 'Name a directory.',
-	[ERRNO.ENOTCONN]: 'A dead mount is in the way: "umount -l" removes it.',
-	[ERRNO.ENODEV]: 'The kernel has no FUSE: "modprobe fuse".',
+	[ERRNO.ENOTDIR]: 'The mount point must be a directory.',
+	[ERRNO.ENOTCONN]: 'Remove the stale mount with "umount -l".',
+	[ERRNO.ENODEV]: 'Load the FUSE kernel module with "modprobe fuse".',
 };
 
-/** Mounts the device. @returns the connection; the INIT request then waits to be read */
+/**
+ * Mounts an open /dev/fuse descriptor. On return, the kernel's INIT request is ready to be read.
+ * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_MOUNT_FAILED
+ */
 export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnection => {
 	const data = [
 		`fd=${fd},rootmode=40000,user_id=0,group_id=0,max_read=${options.maxWrite}`,
@@ -60,21 +70,26 @@ export const mountDevice = (fd: number, options: FuseMountOptions): FuseConnecti
 		const remedy = REMEDIES[-result];
 		throw new HekafsError(
 			result === -ERRNO.EPERM ? 'HEKAFS_NOT_ROOT' : 'HEKAFS_MOUNT_FAILED',
-			`can't mount ${fsname} on ${mountpoint}: ${errnoName(result)}`,
+			`cannot mount ${fsname} on ${mountpoint}: ${errnoName(result)}`,
 			remedy === undefined ? {} : {remedy},
 		);
 	}
 	const connection = connectionAt(mountpoint);
 	if (connection !== undefined) return new FuseConnection(connection);
 	umount2(mountpoint, MNT.DETACH);
-	throw new HekafsError('HEKAFS_MOUNT_FAILED', `the mount on ${mountpoint} is not to be found`, {
-		remedy: 'The last component of a mount point must not be a symbolic link.',
-	});
+	throw new HekafsError(
+		'HEKAFS_MOUNT_FAILED',
+		`the new mount on ${mountpoint} is missing from the mount table`,
+		{
+			remedy: 'The last component of a mount point must not be a symbolic link.',
+		},
+	);
 };
 
 /**
- * The number of the topmost mount at a path, as /sys/fs/fuse/connections has it: the minor device number.
- * Reads only /proc, so it can't hang.
+ * Finds the topmost mount at a path. Reads only /proc, so it cannot hang.
+ * @returns The minor device number, which names the mount in /sys/fs/fuse/connections; undefined if nothing is
+ *   mounted.
  */
 export const connectionAt = (mountpoint: string): number | undefined => {
 	let found: number | undefined;
@@ -86,33 +101,37 @@ export const connectionAt = (mountpoint: string): number | undefined => {
 	return found;
 };
 
-/** Blank, tab, newline and backslash stand as octal numbers in mountinfo. */
+/** mountinfo escapes space, tab, newline and backslash as octal numbers. */
 const unescapeMountinfo = (field: string): string =>
 	field.replace(/\\([0-7]{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
 
-/** Reads INIT and answers it, on the calling thread. The request waits already when mount(2) has returned. */
+/**
+ * Reads INIT and replies to it on the calling thread. Does not block, since mount(2) has queued the request.
+ * @throws HekafsError HEKAFS_MOUNT_FAILED on an I/O error or an unsupported protocol version.
+ */
 export const handshake = (fd: number, options: InitOptions): Negotiated => {
 	const request = new RequestBuffer(options.maxWrite);
 	const reply = new ReplyBuffer(4096);
 	const fail = (what: string): never => {
 		throw new HekafsError('HEKAFS_MOUNT_FAILED', `the FUSE handshake failed: ${what}`);
 	};
-	// A kernel of a newer major version asks twice.
+	// A kernel with a newer major version sends INIT a second time.
 	for (let tries = 0; tries < 3; tries++) {
 		const length = read(fd, request.memory);
 		if (length < 0) return fail(`read: ${errnoName(length)}`);
-		if (request.parse(length) !== undefined || request.opcode !== OPCODE.INIT) return fail('no INIT came');
+		if (request.parse(length) !== undefined || request.opcode !== OPCODE.INIT)
+			return fail('the first request was not INIT');
 		const {outcome, size} = answerInit(request, reply, options);
 		const length2 = reply.finish(request.uniqueLow, request.uniqueHigh, size);
 		const written = write(fd, reply.memory, length2);
 		if (written < 0) return fail(`write: ${errnoName(written)}`);
-		if (outcome === 'too-old') return fail('the kernel speaks a protocol older than 7.23');
+		if (outcome === 'too-old') return fail("the kernel's protocol version is older than 7.23");
 		if (outcome !== 'retry') return outcome;
 	}
-	return fail('no agreement on the version');
+	return fail('no common protocol version');
 };
 
-/** Aborts and closes the connection, and detaches the mount, at once; also works while the process is ending. Waits for no request. */
+/** Aborts the connection and detaches the mount without waiting for requests. Safe to call while the process exits. */
 export const tearDown = (mountpoint: string, connection: FuseConnection): void => {
 	connection.abort();
 	if (connectionAt(mountpoint) === connection.number)

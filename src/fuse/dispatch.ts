@@ -1,4 +1,4 @@
-/** Calls the filesystem's operation for a parsed request, and encodes the result: arguments, attributes, and the table of all opcodes. */
+/** Decodes a parsed request, calls the filesystem operation for its opcode, and encodes the reply. */
 import {nameLengthOf} from '../posix/names.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {F} from '../posix/locks.ts';
@@ -57,7 +57,7 @@ const timeOf = (
 	return (valid & nowBit) !== 0 ? 'now' : {sec: r.int64(secAt), nsec: r.uint32(nsecAt)};
 };
 
-/** fuse_setattr_in. */
+/** Decodes struct fuse_setattr_in. */
 const setAttrOf = (r: RequestBuffer): SetAttr => {
 	const valid = r.uint32(40);
 	return {
@@ -77,7 +77,7 @@ const copy64 = (out: Uint32Array, to: number, from: DataView, at: number): void 
 	out[to + 1] = from.getUint32(at + 4, true);
 };
 
-/** Encodes attributes for one thread. It keeps a view of the last statx buffer, which is nearly always the same one. */
+/** Encodes attributes for one thread. Caches a view of the last statx buffer, which rarely changes. */
 class AttributeEncoder {
 	readonly #reply: ReplyBuffer;
 	#statx: Buffer | undefined;
@@ -87,7 +87,7 @@ class AttributeEncoder {
 		this.#reply = reply;
 	}
 
-	/** fuse_attr_out as the whole payload. @returns its size */
+	/** Writes fuse_attr_out as the whole payload, and returns its size. */
 	attrOut(answer: AttrReply): number {
 		const {u32} = this.#reply;
 		this.#reply.putNumber(16, Math.trunc(answer.attrTimeoutMs / 1000));
@@ -97,7 +97,7 @@ class AttributeEncoder {
 		return 104;
 	}
 
-	/** fuse_entry_out at `offset`. @returns its size */
+	/** Writes fuse_entry_out at `offset`, and returns its size. */
 	entryOut(offset: number, entry: Entry): number {
 		const reply = this.#reply;
 		const at = offset >>> 2;
@@ -111,7 +111,7 @@ class AttributeEncoder {
 		return ENTRY_OUT_SIZE;
 	}
 
-	/** fuse_attr at `offset`: copied in 32-bit halves, since bigints would be garbage on the hottest path. */
+	/** Writes fuse_attr at `offset`. Copies 32-bit halves to avoid allocating bigints on the hottest path. */
 	#attr(offset: number, attributes: Attributes): void {
 		const {statx} = attributes;
 		if (statx !== this.#statx) {
@@ -140,7 +140,7 @@ class AttributeEncoder {
 	}
 }
 
-/** new_encode_dev() of the kernel, include/linux/kdev_t.h. */
+/** Encodes a device number like new_encode_dev() in include/linux/kdev_t.h. */
 export const encodeDevice = (major: number, minor: number): number =>
 	((minor & 0xff) | (major << 8) | ((minor & ~0xff) << 12)) >>> 0;
 
@@ -155,7 +155,7 @@ class DirBuffer implements DirSink {
 	#at = OUT_HEADER_SIZE;
 	#end = OUT_HEADER_SIZE;
 	#plus = false;
-	/** Nodes that got a lookup reference; `.` and `..` never do (the kernel takes none for them). */
+	/** Node IDs that gained a lookup reference. The kernel takes none for `.` and `..`. */
 	readonly given: number[] = [];
 
 	constructor(reply: ReplyBuffer, encoder: AttributeEncoder) {
@@ -163,7 +163,10 @@ class DirBuffer implements DirSink {
 		this.#encoder = encoder;
 	}
 
-	/** @param size bytes that the kernel asked for */
+	/**
+	 * Starts a new listing.
+	 * @param size The size of the kernel's buffer, in bytes.
+	 */
 	reset(size: number, plus: boolean): void {
 		this.#at = OUT_HEADER_SIZE;
 		this.#end = OUT_HEADER_SIZE + Math.min(size, this.#reply.capacity);
@@ -202,17 +205,17 @@ class DirBuffer implements DirSink {
 	}
 }
 
-/** In place of a payload size: this request gets no answer. */
+/** A handler result: the request gets no reply. */
 export const NO_REPLY = 0x7fff_ffff;
-/** In place of a payload size: the client waits for a lock that is taken; the request is tried again (lock-waits.ts). */
+/** A handler result: the lock is held by another owner, so the request is parked and retried (lock-waits.ts). */
 export const WAITS = 0x7fff_fffe;
 
-/** The kernel passes over an answer with a larger errno: its client waits on, and can't even be killed. */
+/** The kernel rejects a reply with a larger errno. The client then keeps waiting and cannot even be killed. */
 const ERRNO_MAX = 511;
 
 type Handler = (d: Dispatcher, r: RequestBuffer) => number;
 
-/** The caller, read from the request buffer when needed. */
+/** The caller's credentials, read lazily from the request buffer. */
 class RequestCaller implements Caller {
 	readonly #request: RequestBuffer;
 
@@ -236,7 +239,7 @@ class RequestCaller implements Caller {
 	}
 }
 
-/** Turns requests into answers, for one thread. */
+/** Turns requests into replies. Each thread has its own instance. */
 export class Dispatcher {
 	readonly ops: FilesystemOps;
 	readonly request: RequestBuffer;
@@ -244,7 +247,7 @@ export class Dispatcher {
 	readonly encoder: AttributeEncoder;
 	readonly directory: DirBuffer;
 	readonly caller: Caller;
-	/** The node reference and handle in the answer, for `undo`; 0 and -1: none. */
+	/** The node ID and handle that the last reply granted, for `undo`; 0 and -1 if none. */
 	givenNode = 0;
 	givenHandle = -1;
 	/** Whether the last `run` took a lock where the owner had none. */
@@ -259,22 +262,28 @@ export class Dispatcher {
 		this.caller = new RequestCaller(request);
 	}
 
-	/** @returns bytes of payload in `reply`, a negative errno, or NO_REPLY. Throws what an operation throws, and when its result is no errno. */
+	/**
+	 * Runs the request in the request buffer.
+	 * @returns The size of the payload in `reply`, a negative errno, NO_REPLY or WOULD_BLOCK.
+	 * @throws Any exception of the operation; Error if its result is not a valid errno.
+	 */
 	run(): number {
 		this.givenNode = 0;
 		this.givenHandle = -1;
 		this.givenLock = false;
 		this.directory.given.length = 0;
-		// The table `BY_NAME` below, by opcode.
+		// HANDLERS is `BY_NAME`, indexed by opcode.
 		const handler = HANDLERS[this.request.opcode];
 		if (handler === undefined) return -ERRNO.ENOSYS;
 		const result = handler(this, this.request);
-		if (result < -ERRNO_MAX) throw new Error(`${result} is no errno`);
-		// The kernel remembers ENOSYS for the life of the mount; only NOT_OFFERED says it, on purpose.
+		if (result < -ERRNO_MAX) throw new Error(`${result} is not a valid errno`);
+		// The kernel caches ENOSYS for the life of the mount, so only NOT_IMPLEMENTED may return it.
 		return result === -ERRNO.ENOSYS && handler !== NOT_OFFERED ? -ERRNO.EOPNOTSUPP : result;
 	}
 
-	/** Takes back the node reference, handle and lock of the last `run`, whose answer the kernel did not take. */
+	/**
+	 * Rolls back the lookup references, handle and lock that the last `run` granted, after its reply was not delivered.
+	 */
 	undo(result: number): void {
 		if (result < 0) return;
 		const {opcode} = this.request;
@@ -293,7 +302,7 @@ export class Dispatcher {
 			});
 	}
 
-	/** The handle for `isLocal`, also of requests in which a flag says that there is one. -1: none. */
+	/** Returns the request's file handle, including the optional one of GETATTR and SETATTR; -1 if there is none. */
 	handleOf(request: RequestBuffer): number {
 		if (request.opcode === OPCODE.GETATTR && (request.uint32(40) & FUSE_GETATTR_FH) !== 0)
 			return request.uint32(48) & 0x7fff_ffff;
@@ -302,16 +311,19 @@ export class Dispatcher {
 		return request.fh;
 	}
 
+	/** Encodes fuse_entry_out. Returns the payload size, or passes a negative errno through. */
 	entry(answer: Entry | NegativeErrno): number {
 		if (typeof answer === 'number') return answer;
 		this.givenNode = answer.nodeid;
 		return this.encoder.entryOut(OUT_HEADER_SIZE, answer);
 	}
 
+	/** Encodes fuse_attr_out. Returns the payload size, or passes a negative errno through. */
 	attr(answer: AttrReply | NegativeErrno): number {
 		return typeof answer === 'number' ? answer : this.encoder.attrOut(answer);
 	}
 
+	/** Encodes fuse_open_out. Returns the payload size, or passes a negative errno through. */
 	open(answer: OpenReply | NegativeErrno): number {
 		if (typeof answer === 'number') return answer;
 		this.givenHandle = answer.fh;
@@ -319,7 +331,8 @@ export class Dispatcher {
 		return OPEN_OUT_SIZE;
 	}
 
-	created(answer: {readonly entry: Entry; readonly open: OpenReply} | NegativeErrno): number {
+	/** Encodes the reply to CREATE or TMPFILE. Returns the payload size, or passes a negative errno through. */
+	created(answer: ReturnType<FilesystemOps['create']>): number {
 		if (typeof answer === 'number') return answer;
 		this.entry(answer.entry);
 		this.givenHandle = answer.open.fh;
@@ -327,15 +340,16 @@ export class Dispatcher {
 		return ENTRY_OUT_SIZE + OPEN_OUT_SIZE;
 	}
 
+	/** Runs READDIR, or READDIRPLUS if `plus` is set. Returns the payload size or a negative errno. */
 	list(plus: boolean): number {
 		const r = this.request;
 		this.directory.reset(r.uint32(56), plus);
 		const result = this.ops.readdir(this.caller, r.nodeid, r.fh, r.int64(48), this.directory, plus);
-		// Entries that were added before a failure hold lookup references, so they are the answer.
+		// Entries added before a failure hold lookup references, so they must reach the kernel.
 		return result < 0 && this.directory.size === 0 ? result : this.directory.size;
 	}
 
-	/** GETXATTR and LISTXATTR: size 0 asks for the size only. */
+	/** Runs GETXATTR or LISTXATTR. A `size` of 0 requests only the size of the value. */
 	xattr(size: number, read: (into: Buffer) => number): number {
 		const result = read(this.reply.payload(size));
 		return result >= 0 && size === 0 ? this.reply.putSize(result) : result;
@@ -356,7 +370,7 @@ const batchForget: Handler = (d, r) => {
 };
 
 const copyFileRange: Handler = (d, r) => {
-	// `parse` checks only the first handle of a request. The upper half of the second one must be 0, too: handles are below 2^31.
+	// `parse` validates only the first handle. Handles are below 2^31, so the upper half of the second must be 0 too.
 	if (r.uint32(68) !== 0) return -ERRNO.EBADF;
 	const from = {nodeid: r.nodeid, fh: r.fh, offset: r.uint64(48)};
 	const to = {nodeid: r.number(56), fh: r.uint32(64), offset: r.uint64(72)};
@@ -372,11 +386,11 @@ const setlk: Handler = (d, r) => {
 };
 
 /**
- * Answers ENOSYS, which the kernel remembers for the life of the mount. It then does without the operation, or uses another one. Only for
- * operations for which that is right.
+ * Replies ENOSYS, which the kernel caches for the life of the mount. Use it only for operations that the kernel can
+ * skip or emulate.
  */
 const NOT_OFFERED: Handler = () => -ERRNO.ENOSYS;
-/** Not ENOSYS: a filesystem without ioctls answers this. */
+/** Filesystems without ioctls return ENOTTY, not ENOSYS. */
 const notIoctl: Handler = () => -ERRNO.ENOTTY;
 const nothing: Handler = () => 0;
 const noReply: Handler = () => NO_REPLY;
@@ -424,7 +438,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	LISTXATTR: (d, r) => d.xattr(r.uint32(40), into => d.ops.listxattr(d.caller, r.nodeid, into)),
 	REMOVEXATTR: (d, r) => d.ops.removexattr(d.caller, r.nodeid, r.name!),
 	FLUSH: (d, r) => d.ops.flush(d.caller, r.nodeid, r.fh, r.uint64(56)),
-	// Answered once, before any worker runs (`handshake`, device.ts).
+	// Handled once, before any worker starts (`handshake` in device.ts).
 	INIT: () => -ERRNO.EIO,
 	OPENDIR: (d, r) => d.open(d.ops.opendir(d.caller, r.nodeid, r.uint32(40))),
 	READDIR: d => d.list(false),
@@ -437,7 +451,7 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 		const result = setlk(d, r);
 		return result === -ERRNO.EAGAIN || result === -ERRNO.EACCES ? WAITS : result;
 	},
-	// With default_permissions the kernel checks permissions itself, and does not ask.
+	// With default_permissions the kernel checks permissions itself and never sends this.
 	ACCESS: nothing,
 	CREATE: (d, r) =>
 		d.created(d.ops.create(d.caller, r.nodeid, r.name!, r.uint32(40), r.uint32(44), r.uint32(48))),
@@ -461,14 +475,14 @@ const BY_NAME: Readonly<Record<OpcodeName, Handler>> = {
 	COPY_FILE_RANGE: copyFileRange,
 	SETUPMAPPING: NOT_OFFERED,
 	REMOVEMAPPING: NOT_OFFERED,
-	// syncfs(2) then syncs only what this kernel holds, which is nothing: there is no write-back cache.
+	// syncfs(2) then flushes only the kernel's own dirty data, and without a write-back cache there is none.
 	SYNCFS: NOT_OFFERED,
 	// The kernel falls back to GETATTR and COPY_FILE_RANGE.
 	STATX: NOT_OFFERED,
 	COPY_FILE_RANGE_64: NOT_OFFERED,
 };
 
-/** Whether the answer doesn't depend on the filesystem; such a request never waits. */
+/** Whether the reply to an opcode is independent of the filesystem. Such a request never blocks. */
 export const answersByItself = (opcode: number): boolean => {
 	const handler = HANDLERS[opcode];
 	return handler === NOT_OFFERED || handler === nothing || handler === noReply || handler === notIoctl;

@@ -1,18 +1,22 @@
 /**
- * The interface of a filesystem to the FUSE layer. All operations are synchronous and run on a worker thread; an operation that blocks
- * blocks only its own thread. None throws for an operating error: failures are negative errnos, as in the kernel protocol.
+ * The interface that a filesystem implements for the FUSE layer. Operations are synchronous and run on a worker
+ * thread, so one that blocks stalls only that thread. They report failures as negative errnos, as the kernel protocol
+ * does, and do not throw.
  */
 /* oxlint-disable typescript/no-duplicate-type-constituents -- `number | NegativeErrno` says what each half means */
 
 /** A negative errno: -2 is ENOENT. */
 export type NegativeErrno = number;
 
-/** The process that asks; from `fuse_in_header`. The object is reused for the next request: copy what must outlive the call. */
+/**
+ * The calling process, from `fuse_in_header`. The object is reused for the next request, so copy any field that must
+ * outlive the call.
+ */
 export interface Caller {
 	readonly unique: bigint;
 	readonly uid: number;
 	readonly gid: number;
-	/** Thread id of the caller in the daemon's pid namespace, 0 when it is in another one. */
+	/** The caller's thread ID in the daemon's PID namespace; 0 if it is not visible there. */
 	readonly pid: number;
 	/** The one supplementary group that matches the parent directory's group (FUSE_CREATE_SUPP_GROUP), else undefined. */
 	readonly suppGroup: number | undefined;
@@ -23,7 +27,10 @@ export interface Attributes {
 	readonly statx: Buffer;
 }
 
-/** Answer to LOOKUP, MKNOD, MKDIR, SYMLINK, LINK and part of CREATE: takes one lookup reference on `nodeid`. */
+/**
+ * The reply to LOOKUP, MKNOD, MKDIR, SYMLINK and LINK, and part of that to CREATE. Takes one lookup reference on
+ * `nodeid`.
+ */
 export interface Entry extends Attributes {
 	/** 0 with an `entryTimeoutMs` is a cached negative entry (LOOKUP only). */
 	readonly nodeid: number;
@@ -56,6 +63,7 @@ export interface SetAttr {
 	readonly killSuidgid: boolean;
 }
 
+/** The arguments of GETLK, SETLK and SETLKW (struct fuse_lk_in). */
 export interface LockRequest {
 	readonly fh: number;
 	readonly owner: bigint;
@@ -65,26 +73,33 @@ export interface LockRequest {
 	readonly type: number;
 	readonly pid: number;
 	readonly flock: boolean;
-	/** Tells requests apart: 32 bits. */
+	/** The low 32 bits of the request's unique ID. */
 	readonly request: number;
-	/** Gives back only what this very request has got. The owner may have called again, and have been told that it has the lock. */
+	/**
+	 * Releases the lock only if this same request acquired it. The owner may have acquired it again with a later
+	 * request.
+	 */
 	readonly undoes?: boolean;
 }
 
-/** Names are NUL-terminated views into the request's buffer; `length` is without the NUL, which stands right behind. */
+/** A view into the request buffer. A NUL follows it in memory, and is not counted in `length`. */
 export type Name = Buffer;
 
 /**
- * READDIR/READDIRPLUS fill: returns false when the entry does not fit any more (then nothing was written, and no lookup
- * reference may be kept for it). Only READDIRPLUS takes `entry`, and a lookup reference with it, except for `.` and `..`.
+ * Receives the entries of a READDIR or READDIRPLUS. Both methods return false if the entry does not fit; nothing is
+ * written then, and the caller must not retain a lookup reference for it. Only READDIRPLUS uses `entry`, and takes a
+ * lookup reference for it, except for `.` and `..`.
  */
 export interface DirSink {
-	/** @param nextOffset the cookie that continues after this entry */
+	/**
+	 * Appends one entry.
+	 * @param nextOffset The cookie at which the listing continues after this entry.
+	 */
 	add(name: Buffer, ino: bigint, dtype: number, nextOffset: bigint, entry?: Entry): boolean;
 	/**
-	 * As `add` without an entry, for a record as getdents64(2) gave it.
-	 * @param words the same memory as `records`
-	 * @param at where the record begins, a multiple of 8
+	 * Appends a raw getdents64(2) record, without attributes.
+	 * @param words The same memory as `records`.
+	 * @param at The record's byte offset, a multiple of 8.
 	 */
 	addRecord(records: Buffer, words: Uint32Array, at: number): boolean;
 }
@@ -100,13 +115,13 @@ export interface StatfsReply {
 	readonly frsize: number;
 }
 
+/** One method per FUSE operation. See include/uapi/linux/fuse.h for their semantics. */
 export interface FilesystemOps {
 	/**
-	 * Whether this request is answered from memory, without touching anything that can hang. Called before every
-	 * dispatch, on every thread; must be quick. The last free thread runs only requests for which this is true.
-	 * Asked for FORGET and BATCH_FORGET (nodeid 0) too.
-	 * @param opcode OPCODE.* of wire/abi.ts
-	 * @param fh -1 when the request has none
+	 * Whether a request can be served from memory, without any call that may hang. The last free worker runs only such
+	 * requests. Called before every dispatch, including FORGET and BATCH_FORGET (node ID 0), so it must be fast.
+	 * @param opcode One of `OPCODE` in wire/abi.ts.
+	 * @param fh -1 if the request has no handle.
 	 */
 	isLocal(opcode: number, nodeid: number, fh: number, name: Name | undefined): boolean;
 
@@ -114,7 +129,7 @@ export interface FilesystemOps {
 	forget(nodeid: number, nlookup: number): void;
 	getattr(caller: Caller, nodeid: number, fh: number | undefined): AttrReply | NegativeErrno;
 	setattr(caller: Caller, nodeid: number, change: SetAttr): AttrReply | NegativeErrno;
-	/** @returns bytes written into `into` */
+	/** Writes the link's target to `into`, and returns its length. */
 	readlink(caller: Caller, nodeid: number, into: Buffer): number | NegativeErrno;
 	symlink(caller: Caller, parent: number, name: Name, target: Name): Entry | NegativeErrno;
 	mknod(
@@ -138,7 +153,7 @@ export interface FilesystemOps {
 		flags: number,
 	): NegativeErrno;
 	link(caller: Caller, nodeid: number, newParent: number, newName: Name): Entry | NegativeErrno;
-	/** @param killSuidgid with O_TRUNC: the caller may not keep the file's set-id bits (FUSE_OPEN_KILL_SUIDGID) */
+	/** @param killSuidgid With O_TRUNC: clear the setuid and setgid bits (FUSE_OPEN_KILL_SUIDGID). */
 	open(caller: Caller, nodeid: number, flags: number, killSuidgid: boolean): OpenReply | NegativeErrno;
 	create(
 		caller: Caller,
@@ -148,7 +163,7 @@ export interface FilesystemOps {
 		mode: number,
 		umask: number,
 	): {readonly entry: Entry; readonly open: OpenReply} | NegativeErrno;
-	/** Reads into `into` (its length is the size asked for). @returns bytes read */
+	/** Reads up to `into.length` bytes, and returns the number read. */
 	read(
 		caller: Caller,
 		nodeid: number,
@@ -158,8 +173,8 @@ export interface FilesystemOps {
 		into: Buffer,
 	): number | NegativeErrno;
 	/**
-	 * @param killSuidgid the caller may not keep the file's set-id bits (FUSE_WRITE_KILL_SUIDGID)
-	 * @returns bytes written
+	 * @param killSuidgid Clear the setuid and setgid bits (FUSE_WRITE_KILL_SUIDGID).
+	 * @returns The number of bytes written.
 	 */
 	write(
 		caller: Caller,
@@ -171,7 +186,7 @@ export interface FilesystemOps {
 		killSuidgid: boolean,
 	): number | NegativeErrno;
 	flush(caller: Caller, nodeid: number, fh: number, lockOwner: bigint): NegativeErrno;
-	/** `flockOwner` is set when FUSE_RELEASE_FLOCK_UNLOCK was. */
+	/** @param flockOwner Present if the request has FUSE_RELEASE_FLOCK_UNLOCK. */
 	release(caller: Caller, nodeid: number, fh: number, flockOwner: bigint | undefined): void;
 	fsync(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): NegativeErrno;
 	opendir(caller: Caller, nodeid: number, flags: number): OpenReply | NegativeErrno;
@@ -187,7 +202,10 @@ export interface FilesystemOps {
 	fsyncdir(caller: Caller, nodeid: number, fh: number, dataOnly: boolean): NegativeErrno;
 	statfs(caller: Caller, nodeid: number): StatfsReply | NegativeErrno;
 	setxattr(caller: Caller, nodeid: number, name: Name, value: Buffer, flags: number): NegativeErrno;
-	/** `into` empty: only the size is asked for. @returns size; -ERANGE when it does not fit */
+	/**
+	 * @param into Empty to query only the size.
+	 * @returns The size of the value; -ERANGE if it does not fit.
+	 */
 	getxattr(caller: Caller, nodeid: number, name: Name, into: Buffer): number | NegativeErrno;
 	listxattr(caller: Caller, nodeid: number, into: Buffer): number | NegativeErrno;
 	removexattr(caller: Caller, nodeid: number, name: Name): NegativeErrno;
@@ -215,14 +233,14 @@ export interface FilesystemOps {
 	): {readonly entry: Entry; readonly open: OpenReply} | NegativeErrno;
 	getlk(caller: Caller, nodeid: number, lock: LockRequest): LockRequest | NegativeErrno;
 	/**
-	 * Never waits: -EAGAIN when another client has the lock. A request that waits for a lock is repeated until it gets it.
-	 * @returns 1 if the owner had a lock there before, which this one replaces
+	 * Acquires or releases a lock without waiting. The FUSE layer implements SETLKW by retrying this call.
+	 * @returns 0; 1 if the lock replaces one that the owner already held; -EAGAIN if another owner holds it.
 	 */
 	setlk(caller: Caller, nodeid: number, lock: LockRequest): number;
 
 	/**
-	 * The kernel did not take the answer, since the request was interrupted or had passed its deadline. Takes back what the answer held:
-	 * one lookup reference (`entry`), one open handle (`fh`).
+	 * Releases the lookup reference (`nodeid`) and the open handle (`fh`) of a reply that was not delivered, because the
+	 * request was interrupted or timed out.
 	 */
 	undo(given: {readonly nodeid?: number; readonly fh?: number; readonly directory?: boolean}): void;
 }

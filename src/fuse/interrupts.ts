@@ -1,5 +1,6 @@
 /**
- * FUSE_INTERRUPT: a client got a signal while it waits. The thread that reads the message acts on it, whichever thread runs the request.
+ * Handles FUSE_INTERRUPT, which the kernel sends when a waiting client receives a signal. The thread that reads the
+ * interrupt handles it, regardless of which thread runs the request.
  */
 import {readFileSync} from 'node:fs';
 import type {Control} from './control.ts';
@@ -7,17 +8,23 @@ import type {RequestQueue} from './queue.ts';
 import {OPCODE} from './wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
 
-/** Requests that don't wait for a lock are interrupted only after this time: nearly all of them have ended by then. */
+/** Requests other than lock waits are interrupted only after this time, by which nearly all have finished. */
 const INTERRUPT_AFTER_MS = 1000;
-/** The request may be between two tables: taken from the queue, but not recorded as running yet. After this time it has ended. */
+/**
+ * A request is briefly in no table: dequeued, but not yet recorded as running. If it cannot be found for this long, it
+ * has finished.
+ */
 const FORGET_AFTER_MS = 1000;
 
-/** SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG and SIGWINCH end no process by default. */
+/**
+ * Mask of the signals that do not terminate by default: SIGCHLD, SIGCONT, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU, SIGURG,
+ * SIGWINCH.
+ */
 const HARMLESS = 0x87f0000n;
 
 /**
- * Whether a signal is pending that will end the process.
- * @param status text of /proc/PID/status of one thread
+ * Whether a pending signal will terminate the process.
+ * @param status The content of one thread's /proc/PID/status.
  */
 export const isKilled = (status: string): boolean => {
 	const signals = (row: string): bigint =>
@@ -27,9 +34,9 @@ export const isKilled = (status: string): boolean => {
 };
 
 /**
- * Whether the client may be ending, and is not just handling a signal such as SIGCHLD. A client that goes on must not get EINTR, since its
- * request still takes effect.
- * @param thread the client's thread id; 0: not known, which counts as ending
+ * Whether the client may be terminating, as opposed to handling a signal such as SIGCHLD. A client that survives must
+ * not get EINTR, because its request still takes effect.
+ * @param threadId The client's thread ID. 0 means unknown, and counts as terminating.
  */
 const mayBeEnding = (thread: number): boolean => {
 	if (thread === 0) return true;
@@ -40,9 +47,10 @@ const mayBeEnding = (thread: number): boolean => {
 	}
 };
 
-/** Writes an error reply for a request that some other thread may hold. */
+/** Sends an error reply (a negative errno) for a request that another thread may be running. */
 export type AnswerError = (uniqueLow: number, uniqueHigh: number, error: number) => void;
 
+/** The tables in which an interrupted request can be found. */
 export interface Interruptible {
 	readonly control: Control;
 	readonly queue: RequestQueue;
@@ -52,9 +60,9 @@ export interface Interruptible {
 }
 
 /**
- * Acts on an interrupt if that is possible now.
- * @param ageMs how long ago the interrupt came
- * @returns whether the interrupt is settled
+ * Tries to fail the interrupted request with EINTR.
+ * @param ageMs Time since the interrupt arrived.
+ * @returns true if the interrupt is handled or obsolete; false if the caller must try again later.
  */
 export const interrupt = (
 	{control, queue, parked, answer}: Interruptible,
@@ -67,7 +75,7 @@ export const interrupt = (
 		return true;
 	};
 	if (parked.count > 0 && parked.remove(uniqueLow, uniqueHigh)) return end();
-	// The kernel announces only the first signal, so an interrupt stands for those to come, too, until the request ends.
+	// The kernel reports only the first signal, so the interrupt stays pending for later signals until the request ends.
 	const isTime = (waitedMs: number, {opcode, client}: {opcode: number; client: number}): boolean =>
 		opcode === OPCODE.SETLKW || (waitedMs >= INTERRUPT_AFTER_MS && mayBeEnding(client));
 	const queued = queue.find(uniqueLow, uniqueHigh);
@@ -77,7 +85,7 @@ export const interrupt = (
 		if (request?.uniqueLow !== uniqueLow || request.uniqueHigh !== uniqueHigh) continue;
 		if (!isTime(request.runningMs, request)) return false;
 		if (control.claimAnswer(request)) return end();
-		// The request's last attempt has just ended: it was answered, or waits for its lock again.
+		// The attempt has just finished: the request got its reply, or was parked again.
 	}
 	return ageMs > FORGET_AFTER_MS;
 };

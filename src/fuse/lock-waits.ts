@@ -1,9 +1,9 @@
 /**
- * Clients that wait for a lock (SETLKW). They may wait for hours, so they occupy no thread each: their requests are parked, and one worker,
- * the waiter, tries them in turn.
+ * Implements blocking locks (SETLKW). A client may wait for hours, so it does not occupy a thread: its request is
+ * parked, and a single worker, the poller, retries all parked requests.
  *
- * The waiter's attempts and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor displace
- * those of other users.
+ * The retries and the table's slots are both shared fairly by uid, so that one user's many waits neither delay nor
+ * displace those of other users.
  */
 import type {Control} from './control.ts';
 import {lockOf} from './dispatch.ts';
@@ -25,17 +25,17 @@ const PARKED_MAX = 4096;
 /** A SETLKW: the header and fuse_lk_in, with room for extensions. */
 const SLOT_BYTES = 256;
 
-/** How often the waiter tries again: soon at first, then less and less often. A lock that is released on this node wakes it at once. */
+/** Bounds of the poller's exponential backoff. Releasing a lock on this node wakes the poller immediately. */
 const FIRST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 50;
 
-/** How long a SETLK for a lock that is taken waits for the RELEASE of closed files, which may free the lock. */
+/** How long a conflicting SETLK waits for in-flight RELEASE requests, which may free the lock. */
 export const SETTLE_MS = 100;
 
-/** Cells: the waiter's slot plus one, or 0; and how often it was told to try at once. */
+/** Shared fields: the poller's slot plus one (0 if there is no poller), and a counter of wake-ups. */
 const WAITER = 0;
 const EVENTS = 1;
-/** Nobody ever changes it: to sleep on. */
+/** Never changes, so Atomics.wait on it is a plain sleep. */
 const NEVER = 2;
 const CELLS = 4;
 
@@ -44,12 +44,13 @@ export interface LockWaitBuffers {
 	readonly waiter: SharedArrayBuffer;
 }
 
+/** Allocates the shared memory for `LockWaits`. */
 export const createLockWaitBuffers = (): LockWaitBuffers => ({
 	parked: createQueueBuffers(PARKED_MAX, 0, SLOT_BYTES),
 	waiter: new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT),
 });
 
-/** Main thread, after a thread has ended: lets another worker become the waiter. */
+/** Main thread: frees the poller role if the worker in `slot`, which has exited, held it. */
 export const leaveWaiter = (buffers: LockWaitBuffers, slot: number): void => {
 	Atomics.compareExchange(new Int32Array(buffers.waiter), WAITER, slot + 1, 0);
 };
@@ -60,7 +61,10 @@ export interface LockWaiter extends Pick<LockRequest, 'flock' | 'type' | 'pid'> 
 	readonly uid: number;
 }
 
-/** Lists the parked requests. One that the waiter is retrying at this moment is not in the table, and is missing from the result. */
+/**
+ * Lists the parked requests. One that the poller is retrying at this moment is not in the table, and is missing from
+ * the result.
+ */
 export const listLockWaiters = (parked: RequestQueue): LockWaiter[] => {
 	const request = new RequestBuffer(SLOT_BYTES);
 	return parked.snapshot().flatMap(message => {
@@ -80,7 +84,7 @@ const GIVES_BACK = new Set<number>([
 	OPCODE.RELEASEDIR,
 ]);
 
-/** One worker's part in this. */
+/** One worker's access to the parked requests. */
 export class LockWaits {
 	readonly parked: RequestQueue;
 	readonly #control: Control;
@@ -96,7 +100,7 @@ export class LockWaits {
 		this.#slot = slot;
 	}
 
-	/** Called after a request of a worker. */
+	/** Wakes the poller if the request that just finished may have released a lock. */
 	ended(opcode: number): void {
 		if (this.parked.count === 0 || !GIVES_BACK.has(opcode)) return;
 		Atomics.add(this.#cells, EVENTS, 1);
@@ -104,11 +108,12 @@ export class LockWaits {
 	}
 
 	/**
-	 * Parks a request whose lock is taken. If the table is full, a request of the user with the most waits makes room.
+	 * Parks a request whose lock is held by another owner. If the table is full, evicts a request of the user with the
+	 * most waits.
 	 * @param uid The user who sent the request.
-	 * @param sinceMs When the request was read from /dev/fuse, by `Control.now`.
-	 * @param answer Called with -ENOLCK for each evicted request.
-	 * @returns false if the table is full and `uid` already has its share; the caller must then answer the request.
+	 * @param sinceMs When the request was read from /dev/fuse, by `ControlBlock.now`.
+	 * @param sendError Called with -ENOLCK for each evicted request.
+	 * @returns false if the table is full and `uid` already has its share; the caller must then reply to the request.
 	 */
 	park(
 		request: Pick<RequestBuffer, 'memory' | 'length' | 'opcode' | 'uniqueLow' | 'uniqueHigh'>,
@@ -128,9 +133,10 @@ export class LockWaits {
 	}
 
 	/**
-	 * Becomes the waiter unless there is one. Returns when no client waits any more, or at the session's end.
-	 * @param into the worker's own buffer, into which each request is copied before its attempt
-	 * @param attempt tries a parked request; parks it again, or answers it and returns true
+	 * Becomes the poller, unless there already is one. Returns when no request is parked, or the session ends or is
+	 * paused.
+	 * @param into The worker's request buffer, to which each request is copied before its attempt.
+	 * @param attempt Retries a request. Either parks it again, or replies and returns true.
 	 */
 	serve(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): void {
 		const cells = this.#cells;
@@ -147,7 +153,7 @@ export class LockWaits {
 		}
 	}
 
-	/** Makes as many attempts as there are parked requests, round-robin by user. @returns whether one was answered */
+	/** Makes as many attempts as there are parked requests, round-robin by user. Returns whether any got a reply. */
 	#round(into: Buffer, attempt: (taken: DequeuedRequest) => boolean): boolean {
 		let progress = false;
 		for (let left = this.parked.count; left > 0; left--) {
@@ -160,14 +166,15 @@ export class LockWaits {
 	}
 
 	/**
-	 * Tries a lock that is taken, without waiting for it. close(2) does not wait for the RELEASE that frees a lock. If that RELEASE was
-	 * read before, this waits for it, so that the next client finds the lock free.
-	 * @returns the last answer
+	 * Retries a failed non-blocking lock while a RELEASE is in flight. close(2) returns before the RELEASE that frees
+	 * its lock is processed, but the next client expects the lock to be free.
+	 * @param first The result of the failed attempt.
+	 * @returns The result of the last attempt.
 	 */
 	settle(first: number, attempt: () => number): number {
 		let result = first;
 		for (let waitedMs = 0; waitedMs < SETTLE_MS; waitedMs++) {
-			// At least once: the RELEASE may have been read, but not recorded yet.
+			// Retry at least once: a RELEASE may have been read but not yet recorded.
 			if (waitedMs > 0 && !this.#runs(OPCODE.RELEASE)) break;
 			Atomics.wait(this.#cells, NEVER, 0, 1);
 			const again = attempt();

@@ -1,21 +1,21 @@
-/** Tells the kernel to drop what it has cached. */
+/** Sends cache invalidations to the kernel. */
 import {encodeInvalEntry, encodeInvalInode} from './wire/notify.ts';
 import {write} from '../posix/files.ts';
 import * as pooled from '../posix/pooled.ts';
 
 /**
- * Further notifications are dropped when this many wait for a directory that hangs. The time-outs of the names end the cached state as
- * well.
+ * Notifications are dropped while this many are queued behind a hung directory. The dentry timeouts still expire the
+ * cached state.
  */
 const MAX_PENDING = 4096;
 
 /**
- * Invalidations may wait for locks that the kernel holds during a request, so they never come from a worker thread
- * and, except for bare attributes, not from the main thread either: they go through libuv's pool.
+ * Invalidates the kernel's caches. An invalidation may block on a lock that the kernel holds during a request, so it
+ * is never sent from a worker. It goes through libuv's thread pool, unless it concerns only attributes.
  */
 export class Notifier {
 	readonly #fd: number;
-	/** The first one is in the kernel. One at a time, so that those that hang take one thread of the pool. */
+	/** The first entry is being sent. Sending one at a time limits hung notifications to one pool thread. */
 	readonly #waiting: Array<{readonly data: Uint8Array; readonly done: (isKnown: boolean) => void}> = [];
 	#closed = false;
 
@@ -23,32 +23,39 @@ export class Notifier {
 		this.#fd = fd;
 	}
 
-	/** Drops a node's cached attributes; never blocks. @returns false when the kernel doesn't know the node */
+	/**
+	 * Invalidates an inode's cached attributes. Never blocks.
+	 * @returns false if the kernel does not know the inode.
+	 */
 	invalAttributes(nodeid: number): boolean {
 		return !this.#closed && write(this.#fd, encodeInvalInode(nodeid, -1n, 0n)) > 0;
 	}
 
 	/**
-	 * Drops a node's cached attributes and pages.
-	 * @param offset -1: attributes only
-	 * @param length 0: to the end
+	 * Invalidates an inode's cached attributes and pages.
+	 * @param offset -1 for attributes only.
+	 * @param length 0 for the rest of the file.
+	 * @returns false if the kernel does not know the inode, or the notification was dropped.
 	 */
 	invalInode(nodeid: number, offset: bigint, length: bigint): Promise<boolean> {
 		if (offset < 0n) return Promise.resolve(this.invalAttributes(nodeid));
 		return this.#send(encodeInvalInode(nodeid, offset, length));
 	}
 
-	/** Drops a name (and the cached absence of one). @returns false when the kernel doesn't know it, or none was sent */
+	/**
+	 * Invalidates a positive or negative dentry.
+	 * @returns false if the kernel does not know it, or the notification was dropped.
+	 */
 	invalEntry(parent: number, name: Uint8Array): Promise<boolean> {
 		return this.#send(encodeInvalEntry(parent, name));
 	}
 
-	/** Notifications that wait in the kernel or behind one that does. */
+	/** The number of notifications that are queued or being sent. */
 	get pending(): number {
 		return this.#waiting.length;
 	}
 
-	/** Sends no more notifications; waiting ones resolve with false. */
+	/** Stops sending. Pending notifications resolve with false. */
 	close(): void {
 		this.#closed = true;
 		for (const {done} of this.#waiting.splice(0)) done(false);

@@ -1,4 +1,4 @@
-/** The worker threads of a session, managed by the main thread. */
+/** Starts, replaces and stops the worker threads of a session. Runs on the main thread. */
 import {Worker} from 'node:worker_threads';
 import {describeError} from '../errors.ts';
 import type {Control} from './control.ts';
@@ -9,10 +9,10 @@ import {leaveTurn} from './reader-election.ts';
 import type {WorkerContext, WorkerProblem} from './serve.ts';
 import {ERRNO} from '../posix/errno.ts';
 
-/** After this many crashes without a calm minute between them, the session fails. */
+/** The session fails after this many worker crashes, unless CRASH_RESET_MS without a crash resets the count. */
 const MAX_CRASHES = 16;
 const CALM_MS = 60_000;
-/** How long no thread is started after one could not be: there is no room for more. */
+/** Backoff after a thread could not be created for lack of resources. */
 const FULL_MS = 1000;
 
 export interface PoolOptions {
@@ -30,10 +30,11 @@ export interface PoolOptions {
 	readonly answer: AnswerError;
 	readonly onMessage: (message: unknown) => void;
 	readonly onProblem: (problem: string) => void;
-	/** The pool can't be kept alive. */
+	/** Called if the pool cannot keep any workers running. */
 	readonly onFailure: (cause: unknown) => void;
 }
 
+/** The worker threads of one session. Replaces workers that crash. */
 export class WorkerPool {
 	readonly #o: PoolOptions;
 	readonly #workers = new Map<number, Worker>();
@@ -46,15 +47,16 @@ export class WorkerPool {
 		this.#o = options;
 	}
 
-	/** Threads that exist, also those that hang. */
+	/** The number of threads, including hung ones. */
 	get size(): number {
 		return this.#workers.size;
 	}
 
-	/** Started and not yet reading requests. */
+	/** The number of workers that are not yet reading requests. */
 	get starting(): number {
 		return this.#count('starting');
 	}
+	/** The number of workers that are in their request loop. */
 	get serving(): number {
 		return this.#count('serving');
 	}
@@ -65,6 +67,7 @@ export class WorkerPool {
 		return count;
 	}
 
+	/** Starts up to `count` workers. Starts fewer if slots or resources run out. */
 	start(count: number): void {
 		if (performance.now() < this.#fullUntilMs) return;
 		for (let slot = 0, left = count; left > 0 && slot < this.#o.control.maxWorkers; slot++) {
@@ -77,27 +80,36 @@ export class WorkerPool {
 		}
 	}
 
-	/** @returns whether there was room for a thread */
+	/** Returns false if the thread could not be created. */
 	#startOne(slot: number): boolean {
 		const {fd, steady, maxWrite, controlBuffer, queue, lockWaits, turn, tally, control} = this.#o;
-		const shared = {control: controlBuffer, queue, lockWaits, turn, tally};
-		const fuse: WorkerContext = {fd, slot, steady, maxWrite, ...shared};
+		const fuse: WorkerContext = {
+			fd,
+			slot,
+			steady,
+			maxWrite,
+			control: controlBuffer,
+			queue,
+			lockWaits,
+			turn,
+			tally,
+		};
 		control.prepare(slot);
 		let worker: Worker;
 		try {
 			worker = new Worker(this.#o.workerModule, {
 				workerData: {fuse, user: this.#o.workerData},
-				// Operations make little garbage; a small young generation keeps a hundred threads affordable.
+				// Operations allocate little, and a small young generation keeps a hundred threads affordable.
 				resourceLimits: {maxYoungGenerationSizeMb: 8},
 			});
 		} catch (error) {
-			// Out of memory or threads. The others go on, and the watchdog asks again while requests wait.
+			// Out of memory or threads. The other workers continue, and the watchdog retries while requests are queued.
 			control.cleanUp(slot);
-			this.#o.onProblem(`no thread for worker ${slot}: ${describeError(error)}`);
+			this.#o.onProblem(`cannot start a thread for worker ${slot}: ${describeError(error)}`);
 			return false;
 		}
 		this.#workers.set(slot, worker);
-		let cause: unknown = new Error('the worker module returned without a reason');
+		let cause: unknown = new Error('the worker module exited unexpectedly');
 		worker.on('message', (message: unknown) => {
 			if (isProblem(message)) this.#o.onProblem(message.hekafsFuseProblem);
 			else this.#o.onMessage(message);
@@ -130,17 +142,17 @@ export class WorkerPool {
 		else if (control.live < steady) {
 			this.#fullUntilMs = 0;
 			this.start(steady - control.live);
-			// Nobody would read requests any more, and everybody would wait for ever.
+			// Without a worker, every client would hang.
 			if (control.live === 0) this.#o.onFailure(cause);
 		}
 	}
 
-	/** Resolves when no thread is left. */
+	/** Resolves when all threads have exited. */
 	whenEmpty(): Promise<void> {
 		return this.#workers.size === 0 ? Promise.resolve() : new Promise(resolve => this.#onEmpty.push(resolve));
 	}
 
-	/** Resolves with true when no thread is left, or with false after `timeoutMs`. */
+	/** Resolves with true when all threads have exited, or with false after `timeoutMs`. */
 	async empty(timeoutMs: number): Promise<boolean> {
 		let timer: NodeJS.Timeout | undefined;
 		const timeout = new Promise<boolean>(resolve => (timer = setTimeout(resolve, timeoutMs, false)));
@@ -150,8 +162,8 @@ export class WorkerPool {
 	}
 
 	/**
-	 * Ends all threads. One that hangs in a system call ends when that call returns, without running on; it does not keep the
-	 * process alive. One that is starting ends by itself: terminating it could crash the process.
+	 * Terminates all threads. A thread that hangs in a system call exits when the call returns, and does not keep the
+	 * process alive. A starting thread is left to exit by itself, because terminating it could crash the process.
 	 */
 	terminate(): void {
 		for (const [slot, worker] of this.#workers) {

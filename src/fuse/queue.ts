@@ -1,20 +1,20 @@
 /**
- * The shared queue of requests that no worker may run yet: slots in shared memory, taken in order. The lock is never held during a system
- * call or, except in `snapshot`, a copy of data.
+ * A FIFO queue in shared memory for requests that no worker can run yet. Its lock is never held during a system call,
+ * nor while request data is copied, except in `snapshot`.
  */
 import {IN_HEADER_SIZE, OPCODE} from './wire/abi.ts';
 
-/** Header cells. */
+/** Indexes of the header fields. */
 const LOCK = 0;
-/** Entries in order. */
+/** The number of queued requests. */
 const COUNT = 1;
-/** Unused slots, used again last in, first out, so that most of them never occupy memory. */
+/** The number of unused slots. They are reused in LIFO order, so most are never paged in. */
 const UNUSED = 2;
-/** Counts the requests taken, so that the watchdog sees whether the queue moves. */
+/** Counts dequeued requests, so that the watchdog can detect a stalled queue. */
 const TAKEN = 3;
 const HEADER_CELLS = 4;
 
-/** Cells of one slot's description. */
+/** Indexes of the metadata fields of a slot. */
 const LENGTH = 0;
 const READ_AT = 1;
 const UNIQUE_LOW = 2;
@@ -27,11 +27,13 @@ const META_CELLS = 7;
 /** Offset of `uid` in struct fuse_in_header. */
 export const UID_OFFSET = 24;
 
-/** A queue that does not move for so long hangs with the mount. */
+/** A queue without progress for this long is stalled behind a hung mount. */
 const MOVES_WITHIN_MS = 250;
 
 export interface QueueBuffers {
+	/** The header, the FIFO order, the stack of unused slots, and each slot's metadata, as 32-bit integers. */
 	readonly cells: SharedArrayBuffer;
+	/** The requests themselves, `slotSize` bytes apart. */
 	readonly bytes: SharedArrayBuffer;
 	readonly slots: number;
 	/** Slots kept free for requests that must not be refused. */
@@ -39,7 +41,10 @@ export interface QueueBuffers {
 	readonly slotSize: number;
 }
 
-/** @param slotSize bytes of the largest request */
+/**
+ * Allocates the shared memory for a `RequestQueue`.
+ * @param slotSize The size of the largest request, in bytes.
+ */
 export const createQueueBuffers = (slots: number, reserved: number, slotSize: number): QueueBuffers => {
 	const cells = new SharedArrayBuffer(4 * (HEADER_CELLS + slots * (2 + META_CELLS)));
 	const view = new Int32Array(cells);
@@ -48,7 +53,7 @@ export const createQueueBuffers = (slots: number, reserved: number, slotSize: nu
 	return {cells, bytes: new SharedArrayBuffer(slots * slotSize), slots, reserved, slotSize};
 };
 
-/** Whether a lost request would be a leak: these requests return references, and the kernel never repeats them. */
+/** Whether dropping a request would leak: these opcodes release references, and the kernel never resends them. */
 export const mustNotBeRefused = (opcode: number): boolean =>
 	opcode === OPCODE.RELEASE ||
 	opcode === OPCODE.RELEASEDIR ||
@@ -56,8 +61,9 @@ export const mustNotBeRefused = (opcode: number): boolean =>
 	opcode === OPCODE.BATCH_FORGET;
 
 /**
- * Where the requests of that kind lie in the bytes of a queue, for a process that has only its cells.
- * @param cells of `QueueBuffers`
+ * Finds the queued requests with an opcode, using only the queue's metadata.
+ * @param cells `QueueBuffers.cells`.
+ * @returns Their offsets in `QueueBuffers.bytes`.
  */
 export const placesIn = (
 	cells: SharedArrayBuffer,
@@ -72,15 +78,15 @@ export const placesIn = (
 };
 
 export interface DequeuedRequest {
-	/** Bytes of the request, now in the caller's buffer. */
+	/** The size of the request, which is now in the caller's buffer. */
 	readonly length: number;
-	/** When it was read from the device, on the control's clock. */
+	/** When the request was read from the device, by `ControlBlock.now`. */
 	readonly readAtMs: number;
 	/** The user who sent it. */
 	readonly uid: number;
 }
 
-/** A view of the queue; any thread. */
+/** A thread's view of the shared queue. */
 export class RequestQueue {
 	readonly #cells: Int32Array;
 	readonly #bytes: Uint8Array;
@@ -96,20 +102,26 @@ export class RequestQueue {
 		this.#slotSize = buffers.slotSize;
 	}
 
+	/** The number of queued requests. */
 	get count(): number {
 		return Atomics.load(this.#cells, COUNT);
 	}
+	/** The total number of requests dequeued so far. */
 	get taken(): number {
 		return Atomics.load(this.#cells, TAKEN);
 	}
 
-	/** Waits for a moment until a request is taken. @returns whether one was since `taken` had that value */
+	/**
+	 * Waits briefly for a request to be dequeued.
+	 * @param dequeueCount An earlier value of the property of that name.
+	 * @returns Whether any request has been dequeued since then.
+	 */
 	moves(taken: number): boolean {
 		Atomics.wait(this.#cells, TAKEN, taken, MOVES_WITHIN_MS);
 		return this.taken !== taken;
 	}
 
-	/** When the next request was read; undefined when there is none. */
+	/** When the oldest queued request was read; undefined if the queue is empty. */
 	get oldestReadAtMs(): number | undefined {
 		const cells = this.#cells;
 		if (this.count === 0) return undefined;
@@ -119,7 +131,7 @@ export class RequestQueue {
 		return readAtMs;
 	}
 
-	/** A futex: 0 open, 1 locked, 2 locked and waited for. */
+	/** A futex: 0 unlocked, 1 locked, 2 locked and contended. */
 	#lock(): void {
 		if (Atomics.compareExchange(this.#cells, LOCK, 0, 1) === 0) return;
 		while (Atomics.exchange(this.#cells, LOCK, 2) !== 0) Atomics.wait(this.#cells, LOCK, 2);
@@ -141,10 +153,7 @@ export class RequestQueue {
 		this.#cells[UNUSED] = unused + 1;
 	}
 
-	/**
-	 * With the lock held: removes the entry at a position from the order.
-	 * @returns its slot
-	 */
+	/** With the lock held: removes the entry at a position from the FIFO order, and returns its slot. */
 	#pull(position: number): number {
 		const count = this.#cells[COUNT]!;
 		const slot = this.#cells[this.#order(position)]!;
@@ -154,9 +163,10 @@ export class RequestQueue {
 	}
 
 	/**
-	 * @param message a buffer with the request at its start
-	 * @param client the client's thread; 0: not known
-	 * @returns false when there is no room for it
+	 * Appends a request.
+	 * @param message A buffer that starts with the request.
+	 * @param client The client's thread ID; 0 if unknown.
+	 * @returns false if the queue is full or the request is too large.
 	 */
 	push(
 		message: Buffer,
@@ -195,12 +205,12 @@ export class RequestQueue {
 		return true;
 	}
 
-	/** Resolves when a request is in the queue that was empty, or is there already. */
+	/** Resolves when the queue is not empty. */
 	async untilPushed(): Promise<void> {
 		await Atomics.waitAsync(this.#cells, COUNT, 0).value;
 	}
 
-	/** Settles `untilPushed` at the end of the session. */
+	/** Resolves a pending `waitUntilNonEmpty` when the session ends. */
 	endWait(): void {
 		Atomics.notify(this.#cells, COUNT);
 	}
@@ -252,9 +262,9 @@ export class RequestQueue {
 	}
 
 	/**
-	 * Makes room for a request of `uid` by removing the last request of the user who has the most. Removes nothing unless that user has
-	 * at least two more than `uid`, so two users never evict each other in turn.
-	 * @returns The ID of the removed request, which the caller must answer; undefined if none was removed.
+	 * Makes room for a request of `uid` by removing the last request of the user who has the most. Removes nothing
+	 * unless that user has at least two more than `uid`, so two users never evict each other alternately.
+	 * @returns The ID of the removed request, to which the caller must reply; undefined if none was removed.
 	 */
 	evictFor(uid: number): {readonly uniqueLow: number; readonly uniqueHigh: number} | undefined {
 		const cells = this.#cells;
@@ -294,7 +304,7 @@ export class RequestQueue {
 		return requests;
 	}
 
-	/** The opcode and the client's thread, as given to `push`; undefined when the request is not here. */
+	/** Returns the opcode and client thread ID of a queued request; undefined if it is not queued. */
 	find(
 		uniqueLow: number,
 		uniqueHigh: number,
@@ -312,7 +322,7 @@ export class RequestQueue {
 		return found;
 	}
 
-	/** Removes one request by its number, unless it is one that must not be refused. @returns whether it was there */
+	/** Removes a request by unique ID, unless `mustNotBeRefused` applies. Returns whether it was removed. */
 	remove(uniqueLow: number, uniqueHigh: number): boolean {
 		return this.#removeIf(
 			meta =>
@@ -324,8 +334,8 @@ export class RequestQueue {
 	}
 
 	/**
-	 * Removes the requests for which `isOverdue` returns true, and calls `expired` with the number and opcode of each.
-	 * @param isOverdue gets the opcode and when the request was read
+	 * Removes overdue requests, except those to which `mustNotBeRefused` applies.
+	 * @param expired Called for each removed request, after the lock is released.
 	 */
 	expire(
 		isOverdue: (opcode: number, readAtMs: number) => boolean,

@@ -1,52 +1,58 @@
 /**
- * Decides which worker reads from the device. One worker reads and runs requests; the others sleep. If all of them blocked in read(2), each
- * request would go to another thread, at the cost of a wake-up, a cold cache, and compiled code in every thread. One of the sleeping
- * workers, the deputy, watches the reader. It takes the turn over when a request runs long, so that no request waits behind one that hangs.
+ * Elects the one worker that reads from the device. The reader also runs the requests, while the other workers sleep.
+ * If all of them blocked in read(2), each request would go to a different thread, at the cost of a wake-up, a cold
+ * cache, and JIT-compiled code in every thread.
+ *
+ * One sleeping worker, the standby, monitors the reader. It takes over when a request runs long, so that no request
+ * waits behind a hung one.
  */
 import type {Control} from './control.ts';
 import {OPCODE} from './wire/abi.ts';
 
-/** The worker that reads, by slot + 1; 0: the turn is free. */
+/** The reader's slot plus one; 0 if the role is vacant. */
 const READER = 0;
-/** The deputy, by slot + 1. */
+/** The standby's slot plus one; 0 if the role is vacant. */
 const DEPUTY = 1;
-/** Counts the events that the deputy has to look at: a free turn, or a reader that runs something while the deputy sleeps. */
+/**
+ * Counts wake-ups for the standby: the reader resigned, or began a request while the standby was in its long sleep.
+ */
 const CALLS = 2;
-/** 1 while the deputy sleeps until it is woken. */
+/** 1 while the standby is in its long sleep. */
 const ASLEEP = 3;
-/** Counts the changes of the deputy; the other workers wait for it. */
+/** Incremented when the standby role becomes vacant. The remaining workers wait on it. */
 const CHANGES = 4;
 const CELLS = 5;
 
-/** How long a request may run before the deputy takes the turn; in practice up to twice as long. */
+/** The standby's poll interval. It takes over once a request has run for one to two intervals. */
 const PATIENCE_MS = 1;
 /**
- * The same after this many looks in a row at which the reader was making progress. Each look is a wake-up, and together they cost a tenth
- * of a processor.
+ * The poll interval after SLOW_POLL_AFTER polls without a takeover. Each poll is a wake-up, and at the fast rate they
+ * cost a tenth of a CPU.
  */
 const CONFIDENT_MS = 4;
 const CONFIDENT_LOOKS = 20;
-/** After this many looks without any request, the deputy sleeps until it is woken. */
+/** After this many polls without a request, the standby sleeps until it is woken. */
 const CALM_LOOKS = 20;
-/** The deputy's longest sleep. By then at the latest it notices the end of the session. */
+/** The standby's longest sleep, which bounds the time until it notices the end of the session. */
 const DEPUTY_SLEEP_MS = 2000;
 /**
- * The longest sleep of the other workers, of whom there are none at rest. By then at the latest one of them becomes the deputy when nobody
- * was woken for that, or notices that the pool is to shrink.
+ * The longest sleep of the remaining workers; an idle session has none. It bounds the time until one of them fills a
+ * vacant standby role after a missed wake-up, or notices that the pool should shrink.
  */
 const SLEEP_MS = 250;
-/** Kinds of requests that usually take longer than this (GlusterFS: 0.3 to 20 ms) pass the turn on before they run. */
+/** The reader resigns before it runs an opcode whose average duration exceeds this. GlusterFS takes 0.3 to 20 ms. */
 const QUICK_MS = 0.15;
-/** Weight of the newest request in the memory of how long its kind takes. */
+/** The weight of the newest sample in the moving average of an opcode's duration. */
 const NEWEST = 0.25;
 const OPCODES = 64;
-/** A listing continues in the thread that has read the directory. If that takes long, the deputy takes the turn. */
+/** Listings stay on the thread that read the directory. If one runs long, the standby still takes over. */
 const STAYING: ReadonlySet<number> = new Set([OPCODE.READDIR, OPCODE.READDIRPLUS]);
 
+/** Allocates the shared memory for `ReaderElection`. */
 export const createTurnBuffer = (): SharedArrayBuffer =>
 	new SharedArrayBuffer(CELLS * Int32Array.BYTES_PER_ELEMENT);
 
-/** Wakes all sleeping workers; any thread. */
+/** Any thread: wakes all sleeping workers. */
 export const callEverybody = (buffer: SharedArrayBuffer): void => {
 	const cells = new Int32Array(buffer);
 	for (const cell of [CALLS, CHANGES]) {
@@ -55,20 +61,20 @@ export const callEverybody = (buffer: SharedArrayBuffer): void => {
 	}
 };
 
-/** Main thread, after a thread has ended: frees its role for another worker. */
+/** Main thread: frees any role that the worker in `slot`, which has exited, held. */
 export const leaveTurn = (buffer: SharedArrayBuffer, slot: number): void => {
 	const cells = new Int32Array(buffer);
 	for (const cell of [READER, DEPUTY]) Atomics.compareExchange(cells, cell, slot + 1, 0);
 	callEverybody(buffer);
 };
 
-/** One worker's part. */
+/** One worker's participation in the election. */
 export class ReadingTurn {
 	readonly #buffer: SharedArrayBuffer;
 	readonly #cells: Int32Array;
 	readonly #control: Control;
 	readonly #me: number;
-	/** By opcode: the recent duration of such requests, in ms. */
+	/** The moving average of request durations, by opcode. */
 	readonly #usualMs = new Float64Array(OPCODES);
 
 	constructor(control: Control, buffer: SharedArrayBuffer, slot: number) {
@@ -78,14 +84,15 @@ export class ReadingTurn {
 		this.#me = slot + 1;
 	}
 
+	/** Whether this worker is the reader. */
 	get mine(): boolean {
 		return Atomics.load(this.#cells, READER) === this.#me;
 	}
 
 	/**
-	 * Waits until it is this worker's turn to read.
-	 * @param leaves whether this worker is to end, asked now and then
-	 * @returns false when the session has ended or the worker leaves
+	 * Blocks until this worker is the reader.
+	 * @param shouldExit Polled periodically; returns true if this worker must exit.
+	 * @returns false if the session has ended or the worker must exit.
 	 */
 	take(leaves: () => boolean): boolean {
 		const cells = this.#cells;
@@ -111,10 +118,7 @@ export class ReadingTurn {
 		return false;
 	}
 
-	/**
-	 * Watches the reader as the deputy.
-	 * @returns whether it is this worker's turn now
-	 */
+	/** Monitors the reader as the standby. Returns whether this worker has become the reader. */
 	#watchReader(): boolean {
 		const cells = this.#cells;
 		let before = 0;
@@ -125,7 +129,7 @@ export class ReadingTurn {
 			const reader = Atomics.load(cells, READER);
 			const running = reader === 0 ? 0 : this.#control.runningMark(reader - 1);
 			const overlong = running !== 0 && running === before;
-			// The old reader may have returned meanwhile. Then two workers read for once, which is harmless.
+			// The old reader may have finished meanwhile. Two workers then read once, which is harmless.
 			if ((reader === 0 || overlong) && Atomics.compareExchange(cells, READER, reader, this.#me) === reader)
 				return true;
 			calm = running === before && running === 0 ? calm + 1 : 0;
@@ -135,14 +139,14 @@ export class ReadingTurn {
 				continue;
 			}
 			Atomics.store(cells, ASLEEP, 1);
-			// Checked again after the store: a reader that began before it did not wake the deputy.
+			// Check again after the store: a request that began before it did not wake the standby.
 			if (this.#control.runningMark(reader - 1) === 0) Atomics.wait(cells, CALLS, calls, DEPUTY_SLEEP_MS);
 			Atomics.store(cells, ASLEEP, 0);
 		}
 		return false;
 	}
 
-	/** Gives up the turn, if this worker has it, and wakes the deputy, which takes it. */
+	/** Gives up the reader role, if this worker has it, and wakes the standby to take over. */
 	letGo(): void {
 		const cells = this.#cells;
 		if (Atomics.compareExchange(cells, READER, this.#me, 0) !== this.#me) return;
@@ -155,13 +159,15 @@ export class ReadingTurn {
 		Atomics.notify(this.#cells, CALLS);
 	}
 
-	/** Called before this worker runs a request that may hang, and that it has recorded as running. */
+	/**
+	 * Hands over or alerts the standby before a request that may hang. Call it after the request is recorded as running.
+	 */
 	begin(opcode: number): void {
 		if (this.#usualMs[opcode & (OPCODES - 1)]! > QUICK_MS) this.letGo();
 		else if (Atomics.load(this.#cells, ASLEEP) === 1) this.#call();
 	}
 
-	/** @param tookMs how long the request took */
+	/** Adds a sample to the opcode's average duration. */
 	note(opcode: number, tookMs: number): void {
 		if (STAYING.has(opcode)) return;
 		const at = opcode & (OPCODES - 1);

@@ -1,4 +1,4 @@
-/** A session whose process was killed: where to find what the next one needs, and the requests that were read and not answered. */
+/** Recovers a FUSE session from a killed process, including the requests that it had read but not replied to. */
 import {type MemoryPlace, placeOf, type Remains} from '../posix/state-holder.ts';
 import {ERRNO} from '../posix/errno.ts';
 import {Control, OWN_REQUEST, type Released} from './control.ts';
@@ -14,35 +14,38 @@ type QueuePlaces = Omit<QueueBuffers, 'cells' | 'bytes'> & {
 };
 
 interface KeptConnection {
-	/** A descriptor of the device. */
+	/** The descriptor of /dev/fuse. */
 	readonly fd: number;
 	readonly connection: number;
-	/** Those of the machine when it was mounted: the kernel keeps them for the mount. */
+	/** The machine's limits at mount time, which the kernel retains for the life of the mount. */
 	readonly requestLimits: RequestLimits;
 }
 
-/** Where a process has what the next one needs. */
+/** Where a session's descriptor and shared tables are in its process, for crash recovery. */
 export interface SessionPlaces extends KeptConnection {
 	readonly control: MemoryPlace;
-	/** The requests that no thread has taken yet. */
+	/** Requests that no worker has started. */
 	readonly queue: QueuePlaces;
 	/** The requests of clients that wait for a lock. */
 	readonly parked: QueuePlaces;
 }
 
-/** The state that a process hands to the next one, which serves the same mount. */
+/** The state that a process hands over to the next one, which serves the same mount. */
 export interface LeftSession extends KeptConnection {
 	/** Requests of clients that wait for a lock, in base64. */
 	readonly waiting: readonly string[];
-	/** The process was killed. */
+	/** Present if the process was killed. */
 	readonly killed?: Unanswered;
 }
 
-/** The requests that a killed process had read, as far as they are known. Only kernels before 6.9 need them. */
+/** What is known of the requests that a killed process had read. Needed only before Linux 6.9. */
 interface Unanswered {
-	/** As `Control.lastRequests`. */
+	/** See `ControlBlock.lastRequests`. */
 	readonly last: readonly bigint[];
-	/** The kernel has forgotten these handles: a lock through one would stay for ever, and staged content would be lost. */
+	/**
+	 * Handles that the kernel has already forgotten. Unless they are released, their locks leak and their staged content
+	 * is lost.
+	 */
 	readonly released: readonly Released[];
 }
 
@@ -52,6 +55,7 @@ const placesOfQueue = ({cells, bytes, ...sizes}: QueueBuffers): QueuePlaces => (
 	bytes: placeOf(bytes),
 });
 
+/** Records the addresses of a session's shared tables. */
 export const placesOfSession = (
 	mount: KeptConnection,
 	control: SharedArrayBuffer,
@@ -64,7 +68,11 @@ export const placesOfSession = (
 	parked: placesOfQueue(parked),
 });
 
-/** A copy of a table of the killed process. @param bytes how much of it is needed */
+/**
+ * Copies a shared table out of a crashed process.
+ * @param bytes How many leading bytes to read; the rest stays zero.
+ * @throws Error if the memory cannot be read.
+ */
 export const readTable = (remains: Remains, place: MemoryPlace, bytes = place.bytes): SharedArrayBuffer => {
 	const buffer = new SharedArrayBuffer(place.bytes);
 	const part = Buffer.alloc(Math.min(bytes, place.bytes));
@@ -73,14 +81,16 @@ export const readTable = (remains: Remains, place: MemoryPlace, bytes = place.by
 	return buffer;
 };
 
-/** As `readTable`, for one that begins with a lock, which a thread may have had when it was killed. */
+/** Like `readTable`, but clears the lock in the first four bytes, which a thread may have held when it was killed. */
 export const readLocked = (remains: Remains, place: MemoryPlace, bytes?: number): SharedArrayBuffer => {
 	const buffer = readTable(remains, place, bytes);
 	new Int32Array(buffer)[0] = 0;
 	return buffer;
 };
 
-/** In struct fuse_in_header; struct fuse_release_in follows it, and begins with the handle. */
+/**
+ * Offsets in struct fuse_in_header. The handle is the first field of struct fuse_release_in, which follows the header.
+ */
 const AT = {opcode: 4, unique: 8, nodeid: 16, fh: IN_HEADER_SIZE};
 const RELEASE_BYTES = IN_HEADER_SIZE + 24;
 
@@ -91,7 +101,7 @@ const queuedReleases = (remains: Remains, queue: QueuePlaces): readonly Released
 		return {nodeid: request.readInt32LE(AT.nodeid), fh: request.readInt32LE(AT.fh)};
 	});
 
-/** @returns a RELEASE as the kernel would send it, in base64 */
+/** Synthesizes a RELEASE request, in base64. */
 const releaseOf = ({nodeid, fh}: Released): string => {
 	const request = Buffer.alloc(RELEASE_BYTES);
 	request.writeUInt32LE(RELEASE_BYTES);
@@ -102,7 +112,11 @@ const releaseOf = ({nodeid, fh}: Released): string => {
 	return request.toString('base64');
 };
 
-/** Takes the device over from a killed process. @returns undefined when that is not possible */
+/**
+ * Takes over the device and the outstanding requests of a crashed process.
+ * @returns undefined if its descriptor of /dev/fuse cannot be duplicated.
+ * @throws Error if its memory cannot be read.
+ */
 export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSession | undefined => {
 	const fd = remains.descriptor(places.fd);
 	if (fd < 0) return undefined;
@@ -125,7 +139,7 @@ export const sessionOfKilled = (remains: Remains, places: SessionPlaces): LeftSe
 	};
 };
 
-/** Empties the queue. @returns its requests, in base64 */
+/** Empties a queue, and returns its requests in base64. */
 export const takeAll = (queue: RequestQueue): readonly string[] => {
 	const requests: string[] = [];
 	const request = Buffer.alloc(READ_BUFFER_SLACK);
@@ -134,19 +148,21 @@ export const takeAll = (queue: RequestQueue): readonly string[] => {
 	return requests;
 };
 
-/** The kernel counts requests in twos (FUSE_REQ_ID_STEP in fs/fuse/fuse_i.h). */
+/** The kernel increments unique IDs by 2 (FUSE_REQ_ID_STEP in fs/fuse/fuse_i.h). */
 const STEP = 2n;
-/** More than can have been read since the last known one, and before it within the deadline of the slowest. */
+/** Upper bounds on the requests read after the last known one, and before it within the longest deadline. */
 const LATER = 2048n;
 const EARLIER = 100_000n;
 
 const numberOf = (request: string): bigint => Buffer.from(request, 'base64').readBigUInt64LE(AT.unique);
 
 /**
- * Sees to what a killed process had read and not answered. Since Linux 6.9 the kernel gives it out again. Before, nobody knows it all: whatever
- * could be under way ends with EIO, except who waits for a lock; files that were given back are released.
- * @param send writes to the device
- * @returns the requests that this process has to carry out although the kernel does not give them out
+ * Resolves the requests that the previous process read but did not reply to.
+ *
+ * Linux 6.9 and later resend them. On older kernels the exact set is unknown, so every ID that could be outstanding is
+ * failed with EIO, except for lock waits, and pending RELEASE requests are synthesized.
+ * @param send Writes a message to the device, and returns the result of write(2).
+ * @returns The requests, in base64, that this process must run although the kernel will not resend them.
  */
 export const recallRequests = (
 	{waiting, killed}: Pick<LeftSession, 'waiting' | 'killed'>,
@@ -159,12 +175,12 @@ export const recallRequests = (
 	const fail = (number: bigint): void => {
 		if (spared.has(number)) return;
 		encodeErrorReply(message, Number(number & 0xffff_ffffn) | 0, Number(number >> 32n), -ERRNO.EIO);
-		// ENOENT: nobody waits for it.
+		// Fails with ENOENT if no such request is outstanding.
 		send(message);
 	};
-	// A wait for a lock that was just being tried again may be of any age.
+	// A lock wait that was being retried may be arbitrarily old.
 	killed.last.forEach(fail);
-	// An INTERRUPT has the number of its request plus 1.
+	// An INTERRUPT has the unique ID of its request plus 1.
 	const newest = killed.last.reduce((most, number) => (number > most ? number : most), 0n) & ~1n;
 	const first = newest > EARLIER * STEP ? newest - EARLIER * STEP : 0n;
 	for (let number = first + STEP; number <= newest + LATER * STEP; number += STEP) fail(number);

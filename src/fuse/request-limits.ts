@@ -1,24 +1,26 @@
 /**
- * How long the kernel lets a request of a FUSE filesystem take. When one takes longer, the kernel ends the mount. Off by default; admins
- * set it for the machine (fs.fuse.*_request_timeout, Linux 6.15 and newer).
+ * Derives request deadlines from the kernel's FUSE request timeout. The kernel aborts a connection when a request
+ * exceeds that timeout. It is off by default, and set per machine with fs.fuse.*_request_timeout (Linux 6.15 and
+ * later).
  */
 import fs from 'node:fs';
-import type {SessionOptions} from './session.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from './wire/abi.ts';
 
-/** In seconds; 0: none. */
+/** The two sysctls, in seconds; 0 means no limit. */
 export interface RequestLimits {
-	/** For filesystems that ask for no limit. */
+	/** Applies to filesystems that request no timeout. */
 	readonly defaultS: number;
-	/** The limit for all filesystems. */
+	/** Caps the timeout of every filesystem. */
 	readonly maxS: number;
 }
 
-/** The longest that a filesystem can ask for: a 16-bit field. */
+/** The longest timeout that fits in the 16-bit field of INIT. */
 const LONGEST_S = 0xffff;
-/** The kernel checks this often, and treats shorter limits as this one. */
+/** The kernel checks at this interval, and rounds shorter timeouts up to it. */
 const KERNEL_LOOKS_S = 15;
-/** Our deadlines are this part of the kernel's, so that our answers come before the kernel ends the mount. */
+/**
+ * Deadlines are capped at this fraction of the kernel's timeout, so that the reply arrives before the kernel aborts.
+ */
 const OURS = 2 / 3;
 
 const DIRECTORY = '/proc/sys/fs/fuse';
@@ -33,41 +35,49 @@ const readSeconds = (name: string): number => {
 	}
 };
 
-/** The limits for a filesystem that is mounted now. */
+/** Reads the limits that would apply to a new mount. */
 export const readRequestLimits = (): RequestLimits => ({
 	defaultS: readSeconds('default_request_timeout'),
 	maxS: readSeconds('max_request_timeout'),
 });
 
-/** The limit of a filesystem that asks for none, such as GlusterFS' client; 0: none. */
+/**
+ * Returns the timeout, in seconds, of a filesystem that requests none, such as the GlusterFS client; 0 if unlimited.
+ */
 export const limitOfOthers = ({defaultS, maxS}: RequestLimits): number => {
 	const limits = [defaultS, maxS].filter(seconds => seconds > 0);
 	return limits.length === 0 ? 0 : Math.max(KERNEL_LOOKS_S, Math.min(...limits));
 };
 
-/** The limit to ask for in INIT: the longest possible one, or none if the machine has none. */
+/** Returns the timeout to request in INIT, in seconds: the longest allowed, or 0 if the machine sets no limit. */
 export const limitToAskFor = ({defaultS, maxS}: RequestLimits): number => {
 	if (defaultS === 0 && maxS === 0) return 0;
 	return maxS === 0 ? LONGEST_S : Math.min(maxS, LONGEST_S);
 };
 
-/** Every request has to be answered within this time, whatever its deadline; Infinity: no limit. */
+/** Returns the time within which every request needs a reply, whatever its deadline; Infinity if unlimited. */
 export const answerWithinMs = (limits: RequestLimits): number => {
 	const seconds = limitToAskFor(limits);
 	return seconds === 0 ? Infinity : Math.max(KERNEL_LOOKS_S, seconds) * 1000 * OURS;
 };
 
-type DeadlineOptions = Required<Pick<SessionOptions, 'deadlineMs' | 'requestLimits'>> &
-	Pick<SessionOptions, 'deadlinesMs'>;
+interface DeadlineOptions {
+	/** The default for all opcodes. */
+	readonly deadlineMs: number;
+	/** Overrides by opcode; 0 disables the deadline. */
+	readonly deadlinesMs?: Readonly<Partial<Record<OpcodeName, number>>>;
+	readonly requestLimits: RequestLimits;
+}
 
-/** Requests without an answer. */
+/** Opcodes that get no reply. */
 const NO_ANSWER: readonly number[] = [OPCODE.FORGET, OPCODE.BATCH_FORGET];
-/** Requests that have no deadline of their own: lock waits, and those whose client doesn't wait. */
+/** Opcodes without a default deadline: lock waits, and requests for which no client waits. */
 const NO_DEADLINE: readonly number[] = [OPCODE.SETLKW, OPCODE.RELEASE, OPCODE.RELEASEDIR, ...NO_ANSWER];
 
 /**
- * The deadline of each opcode, in milliseconds; 0: none. If the kernel has a limit, every answer comes before it: a client that waits for a
- * lock then gets ETIMEDOUT, and the mount stays.
+ * Computes the deadline of each opcode. If the kernel has a timeout, all deadlines are shorter, so a client that waits
+ * for a lock gets ETIMEDOUT and the mount survives.
+ * @returns Milliseconds, indexed by opcode; 0 means no deadline.
  */
 export const deadlines = ({
 	deadlineMs,

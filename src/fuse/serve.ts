@@ -1,4 +1,4 @@
-/** The loop of a worker thread: reads a request, runs it or leaves it to another worker, and answers. Called by the worker module. */
+/** The request loop of a worker thread: reads a request, runs or queues it, and replies. */
 import {parentPort, workerData} from 'node:worker_threads';
 import {Control} from './control.ts';
 import {answersByItself, Dispatcher, NO_REPLY, WAITS} from './dispatch.ts';
@@ -14,13 +14,13 @@ import {RequestBuffer, type ParseFailure} from './wire/request.ts';
 import {ERRNO, errnoName} from '../posix/errno.ts';
 import {read, write} from '../posix/files.ts';
 
-/** The session hands this to each of its workers as `workerData.fuse`. */
+/** The session passes this to each worker as `workerData.fuse`. */
 export interface WorkerContext {
 	/** Descriptor of /dev/fuse. */
 	readonly fd: number;
 	/** This worker's index in the shared tables. */
 	readonly slot: number;
-	/** The number of workers that stay even when there is nothing to do. */
+	/** The number of workers that remain when the session is idle. */
 	readonly steady: number;
 	/** The largest READ and WRITE, in bytes. */
 	readonly maxWrite: number;
@@ -31,14 +31,14 @@ export interface WorkerContext {
 	readonly tally: SharedArrayBuffer;
 }
 
-/** A message of the loop to the session, told apart from the worker module's own by this key. */
+/** An error report from the loop to the session. The key distinguishes it from the worker module's own messages. */
 export interface WorkerProblem {
 	readonly hekafsFuseProblem: string;
 }
 
 /**
- * Serves the session that started this thread; returns when it has ended or this thread is no longer needed.
- * To be called by the module named as `SessionOptions.workerModule`.
+ * Serves the session that started this thread, until the session ends or the worker retires. The module named in
+ * `SessionOptions.workerModule` must call this.
  */
 export const serve = (ops: FilesystemOps): void => {
 	const {fuse} = workerData as {readonly fuse: WorkerContext};
@@ -47,10 +47,10 @@ export const serve = (ops: FilesystemOps): void => {
 	new ServingThread(fuse, ops, report).run();
 };
 
-/** Largest answers that are not file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
+/** The largest reply other than file data: an xattr or a list of them is at most 64 KiB (linux/limits.h). */
 const MIN_REPLY_CAPACITY = 65536;
 
-/** Serves requests in one worker thread. `run` returns when the session has ended or this worker is surplus. */
+/** Serves requests in one worker thread. */
 class ServingThread {
 	readonly #context: WorkerContext;
 	readonly #ops: FilesystemOps;
@@ -64,7 +64,7 @@ class ServingThread {
 	readonly #dispatcher: Dispatcher;
 	readonly #interruptible: Interruptible;
 	readonly #report: (problem: string) => void;
-	/** `taken` of the queue when it had no room and did not move. */
+	/** The queue's `dequeueCount` when it was last found full and stalled. */
 	#stuckAt = -1;
 
 	constructor(context: WorkerContext, ops: FilesystemOps, report: (problem: string) => void) {
@@ -144,7 +144,7 @@ class ServingThread {
 
 	#refuseMessage(failure: ParseFailure, length: number): void {
 		if (length < IN_HEADER_SIZE) {
-			this.#report(`a message of ${length} bytes from the kernel`);
+			this.#report(`truncated request from the kernel: ${length} bytes`);
 			return;
 		}
 		const opcode = this.#request.uint32(4);
@@ -170,18 +170,21 @@ class ServingThread {
 		}
 	}
 
-	/** Runs and answers a local request. */
+	/** Runs a local request and replies. */
 	#execute(): void {
 		this.#deliver(this.#runOperation());
 	}
 
-	/** Waits for room while the queue moves: further requests stay in the kernel. One that has stopped moving refuses them. */
+	/**
+	 * Queues the current request. If the queue is full but making progress, waits for a slot, which leaves further
+	 * requests in the kernel. If it is stalled, rejects the request.
+	 */
 	#enqueue(): void {
 		const {memory, length, opcode, uniqueLow, uniqueHigh} = this.#request;
 		const {pid} = this.#dispatcher.caller;
 		const readAtMs = this.#control.now();
 		for (;;) {
-			// Before the attempt: a slot may become free right after it.
+			// Read the counter first: a slot may become free right after the push fails.
 			const {taken} = this.#queue;
 			if (this.#queue.push(memory, length, opcode, uniqueLow, uniqueHigh, readAtMs, pid)) return;
 			if (taken !== this.#stuckAt && this.#queue.moves(taken)) continue;
@@ -195,7 +198,9 @@ class ServingThread {
 		const {opcode} = this.#request;
 		this.#control.countRefused();
 		if (mustNotBeRefused(opcode))
-			this.#report(`the queue is full: ${opcodeName(opcode)} is dropped, and what it releases leaks`);
+			this.#report(
+				`the request queue is full: dropped a ${opcodeName(opcode)} request, which leaks its reference`,
+			);
 		if (opcode !== OPCODE.FORGET && opcode !== OPCODE.BATCH_FORGET) this.#answer(-ERRNO.ETIMEDOUT);
 	}
 
@@ -212,11 +217,11 @@ class ServingThread {
 		}
 	}
 
-	/** Runs the requests in the queue. This worker does not count as free. */
+	/** Runs all queued requests. The worker must not be counted as free. */
 	#drain(): void {
 		for (;;) {
 			if (this.#queue.count === 0) return;
-			// Queued requests may take long, one after the other.
+			// A series of queued requests may take long, so let another worker read.
 			this.#turn.letGo();
 			const taken = this.#queue.pop(this.#request.memory);
 			if (taken === undefined) return;
@@ -224,7 +229,7 @@ class ServingThread {
 		}
 	}
 
-	/** Tries the locks for which clients wait, unless another worker does. This worker does not count as free. */
+	/** Retries parked lock requests, unless another worker already does. The worker must not be counted as free. */
 	#waitForLocks(): void {
 		if (this.#waits.parked.count === 0) return;
 		this.#turn.letGo();
@@ -236,9 +241,9 @@ class ServingThread {
 	}
 
 	/**
-	 * Runs a request and answers it. The request is recorded while it runs, so that the watchdog can answer it when it is overdue.
-	 * @param sinceMs when the request was read from /dev/fuse, by `Control.now`
-	 * @returns false when the request now waits for a lock
+	 * Runs a request and replies. The request is recorded while it runs, so that the watchdog can time it out.
+	 * @param sinceMs When the request was read from /dev/fuse, by `ControlBlock.now`.
+	 * @returns false if the request has to wait for a lock.
 	 */
 	#executeRecorded(sinceMs: number): boolean {
 		const {uniqueLow, uniqueHigh, opcode} = this.#request;
@@ -250,7 +255,7 @@ class ServingThread {
 		const tookMs = performance.now() - began;
 		this.#turn.note(opcode, tookMs);
 		this.#tally.took(opcode, tookMs);
-		// While locks are held back, the operation itself has waited.
+		// A slow attempt has already waited, as it does during the lock grace period.
 		if (opcode === OPCODE.SETLK && result === -ERRNO.EAGAIN && tookMs < SETTLE_MS)
 			result = this.#waits.settle(result, () => this.#runOperation());
 		const mayAnswer = this.#control.finish(this.#context.slot);
@@ -273,7 +278,7 @@ class ServingThread {
 		}
 	}
 
-	/** Parks the present request, which waits for a lock. */
+	/** Parks the current request, which waits for a lock. */
 	#park(sinceMs: number): void {
 		const {uid} = this.#dispatcher.caller;
 		if (!this.#waits.park(this.#request, uid, sinceMs, this.#interruptible.answer))
@@ -282,20 +287,20 @@ class ServingThread {
 
 	#deliver(result: number): void {
 		if (result === NO_REPLY) return;
-		// The kernel has not taken the answer: it no longer waits for it (ENOENT), or has ended the request with EIO (EINVAL).
+		// The kernel rejected the reply: it no longer waits for it (ENOENT), or has failed the request with EIO (EINVAL).
 		if (this.#answer(result) < 0) this.#undo(result);
 	}
 
-	/** @returns the result of write(2) */
+	/** Sends the reply to the current request, and returns the result of write(2). */
 	#answer(result: number): number {
 		const {uniqueLow, uniqueHigh, opcode} = this.#request;
 		const length = this.#reply.finish(uniqueLow, uniqueHigh, result);
-		// Node id 0 is a negative dentry: like ENOENT, it tells the kernel that the name does not exist.
+		// Node ID 0 is a negative dentry: like ENOENT, it means that the name does not exist.
 		const absent = opcode === OPCODE.LOOKUP && result > 0 && this.#dispatcher.givenNode === 0;
 		this.#tally.count(opcode, absent ? -ERRNO.ENOENT : result);
 		const written = write(this.#context.fd, this.#reply.memory, length);
 		if (written === -ERRNO.EINVAL)
-			this.#report(`the kernel rejects our answer to ${opcodeName(opcode)} (${length} bytes)`);
+			this.#report(`the kernel rejected the reply to ${opcodeName(opcode)} (${length} bytes)`);
 		return written;
 	}
 
@@ -314,8 +319,9 @@ class ServingThread {
 	}
 
 	/**
-	 * @param error the errno of read(2) on the device
-	 * @returns whether to go on reading
+	 * Ends the session unless a read error is transient.
+	 * @param error The negative errno of read(2) on the device.
+	 * @returns Whether to continue reading.
 	 */
 	#mayReadOn(error: number): boolean {
 		// ENOENT: the request was interrupted before it was read.
@@ -323,7 +329,7 @@ class ServingThread {
 		if (error === -ERRNO.ENODEV) this.#control.end('unmounted');
 		else if (error === -ERRNO.ECONNABORTED) this.#control.end('aborted');
 		else {
-			this.#report(`can't read requests from /dev/fuse: ${errnoName(error)}`);
+			this.#report(`cannot read requests from /dev/fuse: ${errnoName(error)}`);
 			this.#control.end('failed');
 		}
 		return false;

@@ -1,4 +1,4 @@
-/** A mounted filesystem: its interface, the handshake, workers, watchdog, and an end that works whatever hangs. */
+/** Mounts a FUSE filesystem, runs its workers and watchdog, and unmounts it even if requests hang. */
 import createDebug from 'debug';
 import {HekafsError} from '../errors.ts';
 import {ERRNO} from '../posix/errno.ts';
@@ -38,51 +38,62 @@ import {type OpcodeName, OUT_HEADER_SIZE, READ_BUFFER_SLACK} from './wire/abi.ts
 import {encodeErrorReply} from './wire/reply.ts';
 
 export interface SessionOptions {
-	/** A mount that an earlier process has left to this one, served from `goOn` on; undefined: a new one is made. */
+	/**
+	 * An existing mount handed over by the previous process; it is served after `resume`. If undefined, a new mount is
+	 * created.
+	 */
 	readonly left?: LeftSession | undefined;
-	/** A directory; its last component is no symbolic link. */
+	/** A directory. Its last component must not be a symbolic link. */
 	readonly mountpoint: string;
 	/** Shown in /proc/mounts as `<fsname> <mountpoint> fuse.<subtype>`. */
 	readonly fsname: string;
 	readonly subtype: string;
-	/** Run in each worker thread; it calls `serve`. Its `workerData.user` is `workerData`. */
+	/**
+	 * The module that each worker thread runs; it must call `serve`. It receives the option `workerData` as
+	 * `workerData.user`.
+	 */
 	readonly workerModule: URL;
 	readonly workerData: unknown;
 	/**
-	 * Threads that serve at the same time while nothing hangs, at least 2. Two always exist (STEADY_WORKERS), the others are started when
-	 * requests wait. Default 8.
+	 * The most workers while no request hangs; at least 2, default 8. MIN_WORKERS always exist, and the others start
+	 * when requests queue up.
 	 */
 	readonly workers?: number;
-	/** The most threads when requests hang. Default 128. */
+	/** The most workers while requests hang. Default 128. */
 	readonly maxWorkers?: number;
-	/** A request that takes longer is answered with ETIMEDOUT. Default 10,000. */
+	/** A request that takes longer fails with ETIMEDOUT. Default 10,000. */
 	readonly deadlineMs?: number;
-	/** Deadlines of single opcodes; 0: none (the default of SETLKW). */
+	/** Deadlines by opcode. 0 disables the deadline, which is the default for SETLKW. */
 	readonly deadlinesMs?: Readonly<Partial<Record<OpcodeName, number>>>;
 	/** Largest WRITE and READ in bytes: a multiple of 4096, at most 1 MiB. Default 256 KiB. */
 	readonly maxWrite?: number;
 	readonly allowOther?: boolean;
 	readonly defaultPermissions?: boolean;
-	/** Whether flock and fcntl locks come to the filesystem. Default true. */
+	/** Whether the kernel forwards flock and fcntl locks to the filesystem. Default true. */
 	readonly locks?: boolean;
-	/** Whether listings may carry attributes, which are useless to a kernel that may not keep them. Default true. */
+	/** Whether listings may include attributes, which are useless if the kernel may not cache them. Default true. */
 	readonly readdirplus?: boolean;
-	/** The kernel's limits for requests. Default: those of this machine. */
+	/** The kernel's request timeouts. Default: this machine's sysctls. */
 	readonly requestLimits?: RequestLimits;
 	/** Called with messages that worker modules post to their parentPort. */
 	readonly onMessage?: (message: unknown) => void;
-	/** Called with bugs of the filesystem or of this layer: an operation threw, the kernel rejected an answer, a worker died. */
+	/**
+	 * Called on bugs in the filesystem or this layer: an operation threw, the kernel rejected a reply, or a worker died.
+	 */
 	readonly onProblem?: (problem: string) => void;
 }
 
-/** The worker that reads, and the last free one, which never runs anything that may hang. Each has a heap: ADR-0046. */
+/** The reader, and the last free worker, which never runs a request that may hang. Each costs a V8 heap (ADR-0046). */
 const STEADY_WORKERS = 2;
 
 /** Options with every default filled in. */
 type SessionSettings = Required<Omit<SessionOptions, 'deadlinesMs' | 'left'>> &
 	Pick<SessionOptions, 'deadlinesMs' | 'left'>;
 
-/** Fills in the defaults, and checks the options. @throws HekafsError HEKAFS_USAGE, HEKAFS_MOUNT_FAILED (no such directory) */
+/**
+ * Fills in the defaults and validates the options.
+ * @throws HekafsError HEKAFS_USAGE, or HEKAFS_MOUNT_FAILED if the parent directory does not exist.
+ */
 const withDefaults = (options: SessionOptions): SessionSettings => {
 	const settings: SessionSettings = {
 		workers: 8,
@@ -101,12 +112,12 @@ const withDefaults = (options: SessionOptions): SessionSettings => {
 	};
 	const {maxWrite, workers, maxWorkers} = settings;
 	if (maxWrite % 4096 !== 0 || maxWrite < 4096 || maxWrite > 1 << 20)
-		throw new HekafsError('HEKAFS_USAGE', `maxWrite ${maxWrite} is no multiple of 4096 up to 1 MiB`);
+		throw new HekafsError('HEKAFS_USAGE', `maxWrite must be a multiple of 4096 up to 1 MiB, got ${maxWrite}`);
 	// A single worker would always be the last free one, and never run anything.
 	if (workers < STEADY_WORKERS || maxWorkers < workers)
 		throw new HekafsError(
 			'HEKAFS_USAGE',
-			`${workers} workers of at most ${maxWorkers}: need ${STEADY_WORKERS} or more`,
+			`workers must be between ${STEADY_WORKERS} and ${maxWorkers}, got ${workers}`,
 		);
 	return settings;
 };
@@ -122,47 +133,55 @@ export interface SessionStats {
 	/** Requests refused because the queue was full. */
 	readonly refused: number;
 	/**
-	 * Threads that still hang in a system call after the end of the session. While there are any, `process.exit()` does not return, since
-	 * it joins all threads: end such a process by SIGKILL.
+	 * Threads that still hang in a system call after the session has ended. `process.exit()` joins all threads and would
+	 * block on them, so end such a process with SIGKILL.
 	 */
 	readonly stuckWorkers: number;
 }
 
+/** A mounted FUSE filesystem. */
 export interface Session extends AsyncDisposable {
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;
-	/** Where the next process finds what it needs if this one is killed. */
+	/** Where the next process finds the session's state if this one is killed. */
 	readonly places: SessionPlaces;
 	/** Resolves with the reason when the kernel sends no more requests. */
 	readonly closed: Promise<EndReason>;
+	/** Invalidates the kernel's caches for this mount. */
 	readonly notifier: Notifier;
+	/** Returns the current load of the workers and queues. */
 	stats(): SessionStats;
-	/** The clients that wait for a lock, as `listLockWaiters`. */
+	/** Lists the clients that wait for a lock. See `listLockWaiters`. */
 	lockWaiters(): readonly LockWaiter[];
-	/** Counts of the answers since the start, by opcode. */
+	/** Returns the reply counts and durations since the start, by opcode. */
 	tallied(): readonly Tallied[];
 	/**
-	 * Answers what was read, and reads no more: the kernel keeps further requests until `goOn`, or for the next process.
-	 * @returns undefined when something takes longer than `limitMs`; then the session goes on
+	 * Stops reading, and finishes the requests already read. The kernel queues further requests until `resume`, or for
+	 * the next process.
+	 * @returns undefined if requests are still running after `timeoutMs`; the session has then resumed.
 	 */
 	leave(limitMs: number): Promise<LeftSession | undefined>;
-	/** Serves again, or begins to serve a mount that was left. @param left what `leave` of this session has returned */
+	/**
+	 * Resumes serving, or starts serving a mount that was handed over.
+	 * @param handover The result of this session's own `suspend`, if the handover was cancelled.
+	 */
 	goOn(left?: LeftSession): void;
 	/**
-	 * Unmounts, also with files open (then lazily, and their handles die). Resolves within a few seconds whatever hangs.
-	 * @param options lazy: do not even try a plain unmount
+	 * Unmounts. If files are open, unmounts lazily and invalidates their handles. Resolves within a few seconds even if
+	 * requests hang.
+	 * @param options With `lazy`, skips the attempt at a plain unmount.
 	 */
 	unmount(options?: {readonly lazy?: boolean}): Promise<void>;
 }
 
 const debug = createDebug('hekafs:fuse');
 
-/** Slots that are not used cost no memory. */
+/** Unused slots cost no memory. */
 const QUEUE_SLOTS = 1024;
 const QUEUE_RESERVED = 64;
-/** How long each step of the end may take before the next, more forceful one. */
+/** How long each unmount step may take before escalating to a more forceful one. */
 const STEP_MS = 2000;
-/** How long operations in flight may go on after a lazy unmount. */
+/** How long in-flight operations may continue after a lazy unmount. */
 const DRAIN_MS = 1000;
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
@@ -178,7 +197,7 @@ class FuseSession implements Session {
 	readonly #settings: SessionSettings;
 	readonly #control: Control;
 	readonly #queue: RequestQueue;
-	/** Those of clients that wait for a lock. */
+	/** Requests that wait for a lock. */
 	readonly #parked: RequestQueue;
 	readonly #pool: WorkerPool;
 	readonly #watchdog: Watchdog;
@@ -192,7 +211,7 @@ class FuseSession implements Session {
 	#resolveClosed!: (reason: EndReason) => void;
 	#failure: unknown;
 	#unmounting: Promise<void> | undefined;
-	/** The clean-up after the end of the session, once it has begun. */
+	/** The cleanup after the session has ended, once it has begun. */
 	#ending: Promise<void> | undefined;
 	#stuckWorkers = 0;
 
@@ -244,15 +263,24 @@ class FuseSession implements Session {
 			onFailure: cause => this.#fail(cause),
 		}));
 		const grow = (count: number): void => {
-			debug('%d more workers: requests wait', count);
+			debug('requests are queued, starting more workers: %d', count);
 			pool.start(count);
 		};
 		const parked = (this.#parked = new RequestQueue(lockWaits.parked));
 		const starting = (): number => pool.starting;
 		const late = new Tally(tally, maxWorkers);
 		const onOverdue = (opcode: number): void => late.count(opcode, -ERRNO.ETIMEDOUT);
-		const seen = {control, queue, parked, workers, maxWorkers};
-		this.#watchdog = new Watchdog({...seen, answer, onOverdue, grow, starting});
+		this.#watchdog = new Watchdog({
+			control,
+			queue,
+			parked,
+			workers,
+			maxWorkers,
+			answer,
+			onOverdue,
+			grow,
+			starting,
+		});
 		this.notifier = new Notifier(fd);
 		this.#tick();
 		this.#onExit = (): void => tearDown(settings.mountpoint, connection);
@@ -264,23 +292,29 @@ class FuseSession implements Session {
 		return this.#connection.number;
 	}
 
-	/** Starts the steady workers and waits until they serve. */
+	/** Starts the minimum number of workers, and waits until they serve. */
 	async start(): Promise<void> {
 		const {left} = this.#settings;
 		if (left !== undefined) this.#take(recallRequests(left, message => write(this.#fd, message)));
 		this.#pool.start(STEADY_WORKERS);
 		if (this.#pool.size < STEADY_WORKERS) {
-			const why = 'the mount was not served: no memory or threads are left';
-			const error = new HekafsError('HEKAFS_MOUNT_FAILED', why, {remedy: 'See free and ulimit -u.'});
-			// Not by unmount(2), for which there is no thread either.
+			const why = 'cannot start the FUSE workers: out of memory or threads';
+			const error = new HekafsError('HEKAFS_MOUNT_FAILED', why, {
+				remedy: 'Check the free memory (free) and the process limit (ulimit -u).',
+			});
+			// A regular unmount would need a thread too.
 			this.#fail(error);
 			throw error;
 		}
 		while (this.#pool.serving < STEADY_WORKERS) {
 			if (this.#control.ended !== undefined)
-				throw new HekafsError('HEKAFS_MOUNT_FAILED', `the mount was not served: ${this.#control.ended}`, {
-					cause: this.#failure,
-				});
+				throw new HekafsError(
+					'HEKAFS_MOUNT_FAILED',
+					`the FUSE session ended during startup: ${this.#control.ended}`,
+					{
+						cause: this.#failure,
+					},
+				);
 			await sleep(5);
 		}
 	}
@@ -311,10 +345,10 @@ class FuseSession implements Session {
 		this.#control.isPaused = true;
 		callEverybody(this.#turn);
 		const isBusy = (): boolean => this.#control.busy > 0;
-		// Twice: a worker may have begun with the last request of the queue in between.
+		// Check twice: a worker may have dequeued the last request in between.
 		const isDone = (): boolean => !isBusy() && this.#queue.count === 0 && !isBusy();
 		for (const end = performance.now() + limitMs; !isDone() && performance.now() < end;) {
-			// A worker that waits for a request gets one.
+			// Generate a request to wake a worker that is blocked in read(2).
 			asking ??= pooled
 				.statx(AT_FDCWD, mountpoint, AT.STATX_FORCE_SYNC, Buffer.alloc(STATX_SIZE))
 				.then(() => (asking = undefined));
@@ -334,13 +368,13 @@ class FuseSession implements Session {
 		callEverybody(this.#turn);
 	}
 
-	/** Takes requests that an earlier process has read, and not answered. */
+	/** Queues requests that were read before a handover and still need a reply. */
 	#take(waiting: readonly string[]): void {
 		for (const text of waiting) {
 			const request = Buffer.from(text, 'base64');
 			const [opcode, low, high] = [request.readUInt32LE(4), request.readInt32LE(8), request.readInt32LE(12)];
 			const entry = [request, request.length, opcode, low, high, this.#control.now()] as const;
-			// The waiter tries those of the queue, and the others after them.
+			// Lock waits that overflow the queue are parked directly. The poller retries them after the queued ones.
 			if (!this.#queue.push(...entry)) this.#parked.push(...entry);
 		}
 	}
@@ -367,7 +401,7 @@ class FuseSession implements Session {
 		void this.#queue.untilPushed().then(() => this.#wake());
 	}
 
-	/** A request waits for a thread. */
+	/** Ticks immediately, because a request was queued while the watchdog was idle. */
 	#wake(): void {
 		this.#waitsForRequest = false;
 		if (!this.#isCalm || this.#control.ended !== undefined) return;
@@ -400,13 +434,13 @@ class FuseSession implements Session {
 			result = await umount(MNT.DETACH);
 			await this.#until(() => this.#isIdle(), DRAIN_MS);
 		} else await this.#until(() => this.#control.ended !== undefined, DRAIN_MS);
-		// Open files, other mount namespaces or hung requests keep the connection alive; that ends here.
+		// Open files, other mount namespaces or hung requests can keep the connection alive, so abort it.
 		if (this.#control.ended === undefined) {
 			this.#control.end('unmounted');
 			if (!this.#connection.abort()) await umount(MNT.FORCE | MNT.DETACH);
 		}
 		if (result === -ERRNO.ETIMEDOUT) await umount(MNT.DETACH);
-		// No dead mount stays, even after a failure above. The connection is aborted, so this can't block.
+		// Never leave a dead mount, even after a failure above. The connection is aborted, so this cannot block.
 		if (connectionAt(mountpoint) === this.connection) tearDown(mountpoint, this.#connection);
 	}
 
@@ -419,15 +453,15 @@ class FuseSession implements Session {
 	}
 
 	/**
-	 * Whether the mount still exists after the end of the connection. When the kernel ends a connection because a request took too long,
-	 * the device gives the same error as after an unmount. The mount table is read first: if it shows a later mount with our number, our
-	 * connection has ended before.
+	 * Whether the mount still exists although its connection has ended. After the kernel aborts a connection for a
+	 * request timeout, the device returns the same error as after an unmount. The mount table is read first: if it shows
+	 * a later mount that reuses the number, this connection was already gone by then.
 	 */
 	#isDeadMount(): boolean {
 		return connectionAt(this.#settings.mountpoint) === this.connection && this.#connection.exists();
 	}
 
-	/** After the end: ends all threads and closes all descriptors, except those that a system call holds. */
+	/** Stops all threads and closes all descriptors, except the device while a hung thread may still use it. */
 	async #cleanUp(ended: EndReason): Promise<void> {
 		const reason = ended === 'unmounted' && this.#isDeadMount() ? 'aborted' : ended;
 		debug('%s: %s', this.#settings.mountpoint, reason);
@@ -436,7 +470,7 @@ class FuseSession implements Session {
 		this.notifier.close();
 		callEverybody(this.#turn);
 		this.#queue.endWait();
-		// Workers end by themselves. The second attempt ends those that a module keeps alive, or that hang in JavaScript.
+		// Workers normally exit by themselves. Terminate those that their module keeps alive, or that hang in JavaScript.
 		const gone =
 			(await this.#pool.empty(DRAIN_MS)) || (this.#pool.terminate(), await this.#pool.empty(DRAIN_MS));
 		process.off('exit', this.#onExit);
@@ -446,7 +480,8 @@ class FuseSession implements Session {
 			closeDevice(this.#fd);
 			return;
 		}
-		// The descriptor stays open: a thread that returns later would otherwise write its answer to another file with that number.
+		// Keep the descriptor open: a thread that returns later would otherwise write its reply to a file that reuses the
+		// number.
 		this.#stuckWorkers = this.#pool.size;
 		void this.#pool.whenEmpty().then(() => {
 			this.#stuckWorkers = 0;
@@ -471,7 +506,8 @@ const mountAnew = (settings: SessionSettings): {readonly fd: number; readonly co
 
 /**
  * Mounts a filesystem and serves it in worker threads.
- * @throws HekafsError HEKAFS_USAGE, HEKAFS_NO_FUSE, HEKAFS_NOT_ROOT, HEKAFS_MOUNT_FAILED; then nothing stays mounted
+ * @throws HekafsError HEKAFS_USAGE, HEKAFS_NO_FUSE, HEKAFS_NOT_ROOT or HEKAFS_MOUNT_FAILED; nothing stays mounted
+ *   then.
  */
 export const mountSession = async (options: SessionOptions): Promise<Session> => {
 	const settings = withDefaults(options);

@@ -1,11 +1,11 @@
 /**
- * Counts answers by opcode and result, and their durations, in shared memory. Each thread has its own cells and needs no lock; readers add
- * them up.
+ * Counts replies by opcode and result, and their durations, in shared memory. Each thread writes its own shard without
+ * locking, and readers sum the shards.
  */
 import {OPCODE_LIMIT} from './wire/abi.ts';
 import {ERRNO} from '../posix/errno.ts';
 
-/** The result of a request; `error`: any errno without a word of its own here. */
+/** The classes of results. `error` is any errno without a class of its own. */
 export const RESULTS = [
 	'ok',
 	'error',
@@ -18,7 +18,7 @@ export const RESULTS = [
 ] as const;
 type Result = (typeof RESULTS)[number];
 
-/** Upper bounds of the durations' buckets, in ms; a further one takes what is longer. */
+/** Upper bounds of the duration buckets. One more bucket takes all longer durations. */
 export const BOUNDS_MS = [0.1, 0.5, 2, 10, 50, 250, 1000, 10_000] as const;
 
 const OTHER_ERROR = 1;
@@ -39,26 +39,32 @@ const SUM = DURATIONS + BUCKETS;
 const ROW = SUM + 1;
 const PART = OPCODE_LIMIT * ROW;
 
-/** @param threads the workers' slots; the main thread has one more part. Only used parts take memory. */
+/**
+ * Allocates one shard per worker and one for the main thread. Unused shards take no memory.
+ * @param threads The number of worker slots.
+ */
 export const createTallyBuffer = (threads: number): SharedArrayBuffer =>
 	new SharedArrayBuffer((threads + 1) * PART * Float64Array.BYTES_PER_ELEMENT);
 
-/** One thread's part. 64-bit machines store a double in one piece, so a reader never sees half a number. */
+/** Writes one thread's shard. 64-bit machines store a double atomically, so readers never see a torn value. */
 export class Tally {
 	readonly #cells: Float64Array;
 
-	/** @param slot the worker's; the last part is the main thread's */
+	/** @param slot The worker's slot. The last shard belongs to the main thread. */
 	constructor(buffer: SharedArrayBuffer, slot: number) {
 		this.#cells = new Float64Array(buffer, slot * PART * Float64Array.BYTES_PER_ELEMENT, PART);
 	}
 
-	/** @param result what the request was answered with: a negative errno, or anything else for success */
+	/**
+	 * Counts a reply.
+	 * @param result A negative errno, or any other value for success.
+	 */
 	count(opcode: number, result: number): void {
 		const word = result < 0 ? RESULT_OF[-result & 4095]! : 0;
 		this.#cells[(opcode & (OPCODE_LIMIT - 1)) * ROW + word]!++;
 	}
 
-	/** @param ms how long the request ran */
+	/** Adds a request's duration to the opcode's histogram. */
 	took(opcode: number, ms: number): void {
 		const row = (opcode & (OPCODE_LIMIT - 1)) * ROW;
 		let bucket = 0;
@@ -68,20 +74,21 @@ export class Tally {
 	}
 }
 
-/** Of one opcode, all threads together. */
+/** The statistics of one opcode, summed over all threads. */
 export interface Tallied {
 	readonly opcode: number;
 	/** In the order of RESULTS. */
 	readonly results: readonly number[];
-	/** In the order of BOUNDS_MS, the longer ones last; not cumulated. */
+	/** Counts in the order of BOUNDS_MS, then the overflow bucket. Not cumulative. */
 	readonly durations: readonly number[];
+	/** The sum of all durations. */
 	readonly durationsMs: number;
 }
 
 /**
- * Adds the parts up.
- * @param slots how many workers' parts were used; by default all
- * @returns the opcodes that there was anything of
+ * Sums the shards.
+ * @param slots The number of worker shards in use; by default all.
+ * @returns Only the opcodes that have occurred.
  */
 export const addUp = (buffer: SharedArrayBuffer, slots = Infinity): readonly Tallied[] => {
 	const cells = new Float64Array(buffer);

@@ -1,6 +1,6 @@
 /**
- * The main thread's watch over all workers: answers overdue requests, acts on interrupts, and sets the size of the pool. It looks every
- * 25 ms, or once a second while there are no requests.
+ * Supervises the workers from the main thread: times out overdue requests, handles deferred interrupts, and sizes the
+ * pool. Ticks every 25 ms, or once a second while there are no requests.
  */
 import {cpus} from 'node:os';
 import {ERRNO} from '../posix/errno.ts';
@@ -9,12 +9,12 @@ import {type AnswerError, interrupt} from './interrupts.ts';
 import {type RequestQueue} from './queue.ts';
 import {OPCODE_LIMIT} from './wire/abi.ts';
 
-/** The pool grows after this many more looks with a waiting request than without one. */
+/** The pool may grow once ticks with a queued request outnumber those without by this much. */
 const LOOKS = 10;
-/** The share of all processors' time that must be idle for that. */
+/** The fraction of CPU time that must be idle for the pool to grow. */
 const IDLE_SHARE = 0.4;
 
-/** @returns a function that gives the idle share of the processors' time since its last call, from 0 to 1 */
+/** Creates a function that returns the idle fraction of CPU time since its previous call, from 0 to 1. */
 const idleProcessors = (): (() => number) => {
 	let before = {idle: 0, all: 0};
 	return () => {
@@ -30,28 +30,29 @@ const idleProcessors = (): (() => number) => {
 };
 
 /**
- * Whether more threads would get more done. They do where requests wait for distant servers while processors are idle. Where all processors
- * are busy, the same requests would only wait longer.
+ * Decides whether more threads would raise throughput. They do if requests wait for remote servers while CPUs are
+ * idle. If all CPUs are busy, they only add latency.
  */
 class Crowd {
 	readonly #idleShare: () => number;
 	#score = 0;
 
-	/** @param idleShare as `idleProcessors` makes it */
+	/** @param idleShare See `createIdleSampler`. */
 	constructor(idleShare: () => number) {
 		this.#idleShare = idleShare;
 	}
 
 	/**
-	 * To be called at each look, with whether a request waits for a thread.
-	 * @returns whether one more thread would help
+	 * Records one tick.
+	 * @param hasBacklog Whether a request is waiting for a thread.
+	 * @returns Whether one more thread would help.
 	 */
 	grows(waits: boolean): boolean {
 		if (!waits) {
 			if (this.#score > 0) this.#score--;
 			return false;
 		}
-		// Counts from here on.
+		// Start the measurement interval.
 		if (this.#score === 0) this.#idleShare();
 		if (++this.#score < LOOKS) return false;
 		this.#score = 0;
@@ -62,13 +63,13 @@ class Crowd {
 /** The time between two ticks. A request that waits for a whole tick makes the pool grow. */
 export const TICK_MS = 25;
 /**
- * The same while there are no requests, since each tick wakes the process. When a request is queued, the next tick comes at once
- * (`RequestQueue.untilPushed`).
+ * The tick interval while there are no requests, since each tick wakes the process. Queuing a request triggers a tick
+ * immediately (`RequestQueue.waitUntilNonEmpty`).
  */
 const CALM_TICK_MS = 1000;
 /** Surplus workers stay this long after a request last had to wait. */
 const CALM_MS = 5000;
-/** While the queue moves, the pool exceeds this number only if processors are idle. */
+/** While the queue makes progress, the pool exceeds this size only if CPUs are idle. */
 const FEW_WORKERS = 4;
 
 interface WatchdogOptions {
@@ -76,29 +77,31 @@ interface WatchdogOptions {
 	readonly queue: RequestQueue;
 	/** Requests that wait for a lock. */
 	readonly parked: RequestQueue;
-	/** Threads that serve at the same time while nothing hangs. */
+	/** The most workers while no request hangs. */
 	readonly workers: number;
 	readonly maxWorkers: number;
 	readonly answer: AnswerError;
-	/** Called for each request that was answered because it was overdue. */
+	/** Called for each request that timed out. */
 	readonly onOverdue: (opcode: number) => void;
-	/** Starts that many workers more. */
+	/** Starts additional workers. */
 	readonly grow: (count: number) => void;
-	/** Workers that were started and do not serve yet. */
+	/** Returns the number of workers that are started but not yet serving. */
 	readonly starting: () => number;
-	/** Share of the processors' time that nobody has used since the call before. By default the machine is asked. */
+	/** Returns the idle fraction of CPU time since the previous call. Default: measured on this machine. */
 	readonly idleShare?: () => number;
 }
 
+/** Enforces deadlines and sizes the worker pool. The session calls `tick` periodically. */
 export class Watchdog {
 	readonly #o: WatchdogOptions;
 	readonly #crowd: Crowd;
-	/** How many requests had been taken from the queue at the last tick, and when that was. */
+	/** The queue's `dequeueCount` at the previous tick, and the time of that tick. */
 	#taken = 0;
 	#tickedAtMs = 0;
-	/** At most the shortest deadline: a request that begins right after a tick is late by no more than that. */
+	/** At most the shortest deadline, which bounds how late a request that begins right after a tick is timed out. */
 	readonly #calmTickMs: number;
 	#waitedAtMs = 0;
+	/** The number of requests that were failed with ETIMEDOUT. */
 	overdueAnswered = 0;
 
 	constructor(options: WatchdogOptions) {
@@ -108,7 +111,7 @@ export class Watchdog {
 		this.#calmTickMs = Math.max(TICK_MS + 1, Math.min(CALM_TICK_MS, ...limits.filter(ms => ms > 0)));
 	}
 
-	/** @returns when it is to be called again, in ms */
+	/** Runs one round of checks, and returns the delay until the next one, in milliseconds. */
 	tick(): number {
 		const {control, queue, parked} = this.#o;
 		const taken = this.#taken;
@@ -146,9 +149,9 @@ export class Watchdog {
 	}
 
 	/**
-	 * Adds a thread when a request waits for a whole tick behind others, or when requests wait again and again while processors are idle. A
-	 * queue that does not move doubles the pool, so that it outgrows a burst of hung requests in a few ticks.
-	 * @param beforeMs when the last tick was
+	 * Adds a thread if a request has been queued for a whole tick, or if requests queue repeatedly while CPUs are idle.
+	 * A stalled queue doubles the pool, so that it outgrows a burst of hung requests in a few ticks.
+	 * @param previousTickMs The time of the previous tick.
 	 */
 	#size(nowMs: number, beforeMs: number): void {
 		const {control, queue, workers, maxWorkers} = this.#o;

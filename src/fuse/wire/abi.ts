@@ -1,4 +1,6 @@
-/** Numbers of the FUSE kernel protocol 7.x under the kernel's own names (include/uapi/linux/fuse.h); docs/FUSE.md has its traps. */
+/**
+ * Constants of the FUSE kernel protocol 7.x, named as in include/uapi/linux/fuse.h. docs/FUSE.md lists the pitfalls.
+ */
 
 export const FUSE_KERNEL_VERSION = 7;
 
@@ -63,9 +65,10 @@ export const OPCODE_LIMIT = 64;
 const OPCODE_NAMES = new Map<number, OpcodeName>(
 	Object.entries(OPCODE).map(([name, number]) => [number, name as OpcodeName]),
 );
+/** Returns an opcode's name for messages, or `opcode N` if it is unknown. */
 export const opcodeName = (opcode: number): string => OPCODE_NAMES.get(opcode) ?? `opcode ${opcode}`;
 
-/** FUSE_* flags of INIT, low word. */
+/** FUSE_* flags of INIT, bits 0 to 31. */
 export const INIT = {
 	ASYNC_READ: 1 << 0,
 	POSIX_LOCKS: 1 << 1,
@@ -86,7 +89,7 @@ export const INIT = {
 	INIT_EXT: 1 << 30,
 } as const;
 
-/** FUSE_* flags of INIT, high word (bit number minus 32). */
+/** FUSE_* flags of INIT, bits 32 to 63 (`flags2`). */
 export const INIT2 = {
 	CREATE_SUPP_GROUP: 1 << 2,
 	DIRECT_IO_ALLOW_MMAP: 1 << 4,
@@ -109,7 +112,7 @@ export const FATTR = {
 	KILL_SUIDGID: 1 << 11,
 } as const;
 
-/** `open_flags` of the answers to OPEN, OPENDIR and CREATE. */
+/** `open_flags` of the replies to OPEN, OPENDIR and CREATE. */
 export const FOPEN = {
 	DIRECT_IO: 1 << 0,
 	KEEP_CACHE: 1 << 1,
@@ -141,7 +144,7 @@ export const OPEN_OUT_SIZE = 16;
 export const INIT_OUT_SIZE = 64;
 export const STATFS_OUT_SIZE = 80;
 export const DIRENT_SIZE = 24;
-/** Where the data of a WRITE begin: in_header and fuse_write_in. */
+/** The offset of a WRITE's data, after fuse_in_header and fuse_write_in. */
 export const WRITE_DATA_OFFSET = 80;
-/** The room that the kernel wants in a read buffer besides max_write, rounded up generously. */
+/** The space that the kernel requires in a read buffer in addition to max_write, rounded up generously. */
 export const READ_BUFFER_SLACK = 8192;

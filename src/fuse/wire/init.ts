@@ -1,19 +1,21 @@
-/** INIT: what the kernel offers, what we ask for, and the answer. */
+/** Negotiates the protocol version and capabilities in FUSE_INIT. */
 import {FUSE_KERNEL_VERSION, INIT, INIT2, INIT_OUT_SIZE, OUT_HEADER_SIZE} from './abi.ts';
 import type {ReplyBuffer} from './reply.ts';
 import type {RequestBuffer} from './request.ts';
 
-/** The newest minor version whose structs are those in this folder. */
+/** The newest minor version whose structs match this folder's. */
 const NEWEST_MINOR = 41;
 /** Older kernels have other struct sizes (7.23 brought the 64-byte fuse_init_out). */
 const OLDEST_MINOR = 23;
 
 /**
- * Not asked for, on purpose: WRITEBACK_CACHE (the kernel would accept writes before we see them), DONT_MASK (the kernel
- * applies the umask), HANDLE_KILLPRIV (its second version says who may keep set-id bits), NO_OPEN*, SPLICE*.
- * HANDLE_KILLPRIV_V2: without it the kernel asks for `security.capability` at each write, and neither O_TRUNC nor direct
- * writes of ordinary users take the set-id bits off.
- * ABORT_ERROR lets a reader tell an aborted connection (ECONNABORTED) from an unmounted one (ENODEV).
+ * Capabilities that are always requested.
+ * - HANDLE_KILLPRIV_V2: without it the kernel requests `security.capability` on each write, and neither O_TRUNC nor
+ *   direct writes by ordinary users clear the setuid and setgid bits.
+ * - ABORT_ERROR: lets a reader distinguish an aborted connection (ECONNABORTED) from an unmounted one (ENODEV).
+ *
+ * Deliberately omitted: WRITEBACK_CACHE (the kernel would acknowledge writes before hekafsd sees them), DONT_MASK (the
+ * kernel should apply the umask), HANDLE_KILLPRIV (superseded by V2), NO_OPEN* and SPLICE*.
  */
 const WANTED =
 	INIT.ASYNC_READ |
@@ -30,34 +32,37 @@ const WANTED2 = INIT2.CREATE_SUPP_GROUP | INIT2.DIRECT_IO_ALLOW_MMAP;
 const READDIRPLUS = INIT.DO_READDIRPLUS | INIT.READDIRPLUS_AUTO;
 const LOCKS = INIT.POSIX_LOCKS | INIT.FLOCK_LOCKS;
 
-/** Background requests (readahead, asynchronous direct I/O) that the kernel may have under way, and where it throttles. */
+/**
+ * The kernel's limit on outstanding background requests (readahead, asynchronous direct I/O), and where it starts to
+ * throttle.
+ */
 const MAX_BACKGROUND = 64;
 const CONGESTION_THRESHOLD = 48;
 
 export interface InitOptions {
 	readonly maxWrite: number;
-	/** Whether flock and fcntl locks are sent to us instead of being kept in this kernel. */
+	/** Whether the kernel forwards flock and fcntl locks instead of handling them locally. */
 	readonly locks: boolean;
-	/** Whether the kernel may ask for names and attributes in one. */
+	/** Whether the kernel may use READDIRPLUS. */
 	readonly readdirplus: boolean;
-	/** Seconds that a request may take before the kernel ends the mount; 0: not asked for, the machine's default counts. */
+	/** How long a request may take before the kernel aborts the connection; 0 uses the machine's default. */
 	readonly requestTimeoutS: number;
 }
 
 export interface Negotiated {
 	readonly minor: number;
-	/** The low word of the flags in force. */
+	/** Bits 0 to 31 of the negotiated flags. */
 	readonly flags: number;
 	readonly flags2: number;
 }
 
-/** 'retry': the kernel is of a newer major version and asks again. 'too-old': it speaks a protocol that we don't. */
+/** 'retry': the kernel has a newer major version and will send INIT again. 'too-old': its version is unsupported. */
 export type InitOutcome = Negotiated | 'retry' | 'too-old';
 
 /**
- * Writes the payload of the answer to INIT.
- * @param request a parsed INIT request
- * @returns what was agreed, and the payload's size in `size`
+ * Writes the payload of the reply to INIT.
+ * @param request A parsed INIT request.
+ * @returns The result of the negotiation, and the payload's size in bytes.
  */
 export const answerInit = (
 	request: RequestBuffer,
@@ -85,7 +90,7 @@ export const answerInit = (
 	out[base + 3] = flags;
 	out[base + 4] = MAX_BACKGROUND | (CONGESTION_THRESHOLD << 16);
 	out[base + 5] = options.maxWrite;
-	// time_gran: stamps are exact to the nanosecond.
+	// time_gran: timestamps have nanosecond resolution.
 	out[base + 6] = 1;
 	out[base + 7] = Math.max(1, options.maxWrite >>> 12);
 	out[base + 8] = flags2;

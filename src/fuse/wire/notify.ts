@@ -1,4 +1,4 @@
-/** Messages from us to the kernel that answer nothing: `unique` is 0 and the error field holds the notify code. */
+/** Encodes notifications to the kernel. Their `unique` is 0, and the error field holds the notify code. */
 import {NOTIFY, OUT_HEADER_SIZE} from './abi.ts';
 
 const start = (size: number, code: number): Buffer => {
@@ -9,9 +9,9 @@ const start = (size: number, code: number): Buffer => {
 };
 
 /**
- * FUSE_NOTIFY_INVAL_INODE: drops the cached attributes, and with `offset` ≥ 0 the cached pages too.
- * @param offset -1: attributes only, which never blocks
- * @param length 0: to the end of the file
+ * Encodes FUSE_NOTIFY_INVAL_INODE, which invalidates an inode's cached attributes and pages.
+ * @param offset -1 for attributes only, which never blocks.
+ * @param length 0 for the rest of the file.
  */
 export const encodeInvalInode = (nodeid: number, offset: bigint, length: bigint): Buffer => {
 	const message = start(24, NOTIFY.INVAL_INODE);
@@ -21,7 +21,10 @@ export const encodeInvalInode = (nodeid: number, offset: bigint, length: bigint)
 	return message;
 };
 
-/** FUSE_NOTIFY_INVAL_ENTRY: drops a name from the dentry cache. Waits for the parent directory's lock in the kernel. */
+/**
+ * Encodes FUSE_NOTIFY_INVAL_ENTRY, which invalidates a dentry. Sending it blocks on the parent directory's lock in the
+ * kernel.
+ */
 export const encodeInvalEntry = (parent: number, name: Uint8Array): Buffer => {
 	const message = start(16 + name.length + 1, NOTIFY.INVAL_ENTRY);
 	message.writeBigUInt64LE(BigInt(parent), 16);
@@ -30,5 +33,8 @@ export const encodeInvalEntry = (parent: number, name: Uint8Array): Buffer => {
 	return message;
 };
 
-/** FUSE_NOTIFY_RESEND (Linux 6.9): the kernel gives out again what was read and not answered. Their numbers then have the highest bit set. */
+/**
+ * Encodes FUSE_NOTIFY_RESEND (Linux 6.9). The kernel then resends all requests that were read but got no reply, with
+ * the highest bit of their unique ID set.
+ */
 export const encodeResend = (): Buffer => start(0, NOTIFY.RESEND);

@@ -1,7 +1,7 @@
-/** One reply as it is built up in a reused buffer: the header, and encoders for the structs that need no outside types. */
+/** Builds replies in a reusable buffer: the header, and the structs that need no types from other folders. */
 import {DIRENT_SIZE, ENTRY_OUT_SIZE, OUT_HEADER_SIZE, STATFS_OUT_SIZE} from './abi.ts';
 
-/** Where the name begins in a record of getdents64(2): linux/dirent.h. */
+/** The offset of the name in a getdents64(2) record (linux/dirent.h). */
 const RECORD_NAME = 19;
 
 export interface StatfsFields {
@@ -15,25 +15,29 @@ export interface StatfsFields {
 	readonly frsize: number;
 }
 
-/** A reply buffer. Payload offsets in here are message offsets: the payload begins at OUT_HEADER_SIZE. */
+/** A reusable reply buffer. Offsets are relative to the message, so the payload begins at OUT_HEADER_SIZE. */
 export class ReplyBuffer {
 	readonly memory: Buffer;
 	readonly u32: Uint32Array;
 	readonly u64: BigUint64Array;
 	#payload: Buffer | undefined;
 
-	/** @param capacity the largest payload, bytes */
+	/** @param capacity The size of the largest payload, in bytes. */
 	constructor(capacity: number) {
 		this.memory = Buffer.allocUnsafeSlow(OUT_HEADER_SIZE + ((capacity + 7) & ~7));
 		this.u32 = new Uint32Array(this.memory.buffer, this.memory.byteOffset);
 		this.u64 = new BigUint64Array(this.memory.buffer, this.memory.byteOffset);
 	}
 
+	/** The size of the largest payload, in bytes. */
 	get capacity(): number {
 		return this.memory.length - OUT_HEADER_SIZE;
 	}
 
-	/** A view of the payload of exactly this size (at most the capacity), kept while the size stays the same. */
+	/**
+	 * Returns a view of the first `size` bytes of the payload, capped at the capacity. The view is reused while the size
+	 * is unchanged.
+	 */
 	payload(size: number): Buffer {
 		const length = Math.min(size, this.capacity);
 		if (this.#payload?.length !== length)
@@ -43,8 +47,8 @@ export class ReplyBuffer {
 
 	/**
 	 * Writes the header.
-	 * @param result bytes of payload, or a negative errno
-	 * @returns bytes of the whole message
+	 * @param result The size of the payload, or a negative errno.
+	 * @returns The size of the whole message.
 	 */
 	finish(uniqueLow: number, uniqueHigh: number, result: number): number {
 		const length = result < 0 ? OUT_HEADER_SIZE : OUT_HEADER_SIZE + result;
@@ -55,14 +59,14 @@ export class ReplyBuffer {
 		return length;
 	}
 
-	/** A 64-bit field from a number ≥ 0. */
+	/** Writes a non-negative number to a 64-bit field. */
 	putNumber(offset: number, value: number): void {
 		const at = offset >>> 2;
 		this.u32[at] = value % 0x1_0000_0000;
 		this.u32[at + 1] = value / 0x1_0000_0000;
 	}
 
-	/** fuse_open_out at `offset`. */
+	/** Writes fuse_open_out at `offset`. */
 	putOpen(offset: number, fh: number, openFlags: number): void {
 		const at = offset >>> 2;
 		this.u32[at] = fh;
@@ -71,14 +75,14 @@ export class ReplyBuffer {
 		this.u32[at + 3] = 0;
 	}
 
-	/** A payload of two words: fuse_write_out, fuse_getxattr_out. @returns its size */
+	/** Writes fuse_write_out or fuse_getxattr_out, and returns the payload size. */
 	putSize(size: number): number {
 		this.u32[4] = size;
 		this.u32[5] = 0;
 		return 8;
 	}
 
-	/** fuse_statfs_out. @returns its size */
+	/** Writes fuse_statfs_out, and returns the payload size. */
 	putStatfs(statfs: StatfsFields): number {
 		const {u32, u64} = this;
 		u32.fill(0, 4, (OUT_HEADER_SIZE + STATFS_OUT_SIZE) >>> 2);
@@ -93,7 +97,7 @@ export class ReplyBuffer {
 		return STATFS_OUT_SIZE;
 	}
 
-	/** fuse_lk_out. @returns its size */
+	/** Writes fuse_lk_out, and returns the payload size. */
 	putLock(start: bigint, end: bigint, type: number, pid: number): number {
 		this.u64[2] = start;
 		this.u64[3] = end;
@@ -102,7 +106,7 @@ export class ReplyBuffer {
 		return 24;
 	}
 
-	/** fuse_dirent at `offset` (a multiple of 8), padded. @returns the offset behind it */
+	/** Writes a padded fuse_dirent at `offset`, a multiple of 8. Returns the offset after it. */
 	putDirent(offset: number, name: Buffer, ino: bigint, type: number, nextOffset: bigint): number {
 		const at = offset >>> 2;
 		this.u64[offset >>> 3] = ino;
@@ -110,16 +114,17 @@ export class ReplyBuffer {
 		this.u32[at + 4] = name.length;
 		this.u32[at + 5] = type;
 		const next = offset + direntSize(name.length);
-		// The pad is inside the last eight bytes; zero them first, the name then overwrites its part.
+		// The padding lies within the last eight bytes. Zero them first; the name then overwrites its part.
 		this.u64[(next >>> 3) - 1] = name.length === 0 ? this.u64[(next >>> 3) - 1]! : 0n;
 		this.memory.set(name, offset + DIRENT_SIZE);
 		return next;
 	}
 
 	/**
-	 * As `putDirent`, from a record of getdents64(2): the same numbers at other places, word by word, since thousands of
-	 * bigints and views would be most of the work.
-	 * @param at where the record begins, a multiple of 8. @param nameLength bytes of its name, from `at + 19` on
+	 * Like `putDirent`, but converts a getdents64(2) record. Copies 32 bits at a time, since allocating thousands of
+	 * bigints and views would dominate the cost.
+	 * @param words The same memory as `records`.
+	 * @param at The record's byte offset, a multiple of 8.
 	 */
 	putRecord(offset: number, records: Uint8Array, words: Uint32Array, at: number, nameLength: number): number {
 		const {u32, memory} = this;
@@ -135,16 +140,20 @@ export class ReplyBuffer {
 		return next;
 	}
 
-	/** An all-zero fuse_entry_out at `offset`: in READDIRPLUS an entry without a node. */
+	/** Writes an all-zero fuse_entry_out at `offset`, which in READDIRPLUS means an entry without attributes. */
 	putNoEntry(offset: number): void {
 		this.u32.fill(0, offset >>> 2, (offset + ENTRY_OUT_SIZE) >>> 2);
 	}
 }
 
-/** FUSE_DIRENT_SIZE: the struct and the name, padded to 8. */
+/** Returns FUSE_DIRENT_SIZE: the struct and the name, padded to a multiple of 8. */
 export const direntSize = (nameLength: number): number => (DIRENT_SIZE + nameLength + 7) & ~7;
 
-/** A whole reply that carries only an error, for a request that another thread holds. @param error a negative errno */
+/**
+ * Encodes a complete error reply, for a request that another thread may be running.
+ * @param error A negative errno.
+ * @returns The size of the message.
+ */
 export const encodeErrorReply = (
 	into: Buffer,
 	uniqueLow: number,

@@ -1,4 +1,6 @@
-/** One request as it lies in the read buffer: checked once against its length, then read field by field without copies. */
+/**
+ * Parses a request in the read buffer: validates it once against its length, then reads its fields without copying.
+ */
 import {
 	FUSE_EXT_GROUPS,
 	IN_HEADER_SIZE,
@@ -9,26 +11,28 @@ import {
 	type OpcodeName,
 } from './abi.ts';
 
-/** Why a message is no request. None of these comes from a sane kernel. */
+/** Why a message is not a valid request. A correct kernel causes none of these. */
 export type ParseFailure = 'short' | 'length' | 'opcode' | 'number' | 'truncated' | 'name';
 
 interface Shape {
-	/** Bytes of the fixed struct behind the header. */
+	/** The size of the fixed struct after the header. */
 	readonly fixed: number;
-	/** NUL-terminated strings behind it. */
+	/** The number of NUL-terminated strings after the struct. */
 	readonly names: 0 | 1 | 2;
-	/** The message offset of the file handle; 0: it has none. */
+	/** The offset of the file handle in the message; 0 if there is none. */
 	readonly fh: number;
-	/** The first string may hold a slash (it names no directory entry). */
+	/** Whether the first string may contain a slash, because it is not a directory entry's name. */
 	readonly slash?: boolean;
 }
 
 const s = (fixed: number, names: 0 | 1 | 2 = 0, fh = 0, slash = false): Shape => ({fixed, names, fh, slash});
 
-/** For requests that are refused by their opcode: their body is never read. */
+/** For unsupported opcodes, whose body is never read. */
 const UNREAD = s(0);
 
-/** The struct that each opcode carries, with the sizes that our INIT answer leads to (SETXATTR: the 8-byte one). */
+/**
+ * The layout of each opcode's request. The sizes follow from the negotiated flags; SETXATTR uses the 8-byte struct.
+ */
 const SHAPES: Readonly<Record<OpcodeName, Shape>> = {
 	LOOKUP: s(0, 1),
 	FORGET: s(8),
@@ -94,7 +98,7 @@ export class RequestBuffer {
 	readonly memory: Buffer;
 	readonly u32: Uint32Array;
 	readonly #i64: BigInt64Array;
-	/** Bytes of the message; set by `parse`. */
+	/** The size of the message; set by `parse`. */
 	length = 0;
 	opcode = 0;
 	nodeid = 0;
@@ -103,42 +107,45 @@ export class RequestBuffer {
 	/** The first and second string; views into `memory`, valid until the next read. */
 	name: Buffer | undefined;
 	secondName: Buffer | undefined;
-	/** Where what follows the strings begins (the value of SETXATTR), and where it ends. */
+	/** The start and end offsets of the data after the strings, such as the value of SETXATTR. */
 	tail = 0;
 	end = 0;
 	#data: Buffer | undefined;
 
-	/** @param maxWrite the negotiated max_write, bytes */
+	/** @param maxWrite The negotiated max_write, in bytes. */
 	constructor(maxWrite: number) {
 		this.memory = Buffer.allocUnsafeSlow(maxWrite + READ_BUFFER_SLACK);
 		this.u32 = new Uint32Array(this.memory.buffer, this.memory.byteOffset);
 		this.#i64 = new BigInt64Array(this.memory.buffer, this.memory.byteOffset);
 	}
 
-	/** Halves of the request's number, without a bigint. Only after a `parse` that didn't say 'short'. */
+	/** The low half of the request's unique ID; halves avoid a bigint. Invalid if `parse` returned 'short'. */
 	get uniqueLow(): number {
 		return this.u32[2]! | 0;
 	}
+	/** The high half of the request's unique ID. */
 	get uniqueHigh(): number {
 		return this.u32[3]! | 0;
 	}
 
-	/** Field readers take offsets in the message; `parse` has made sure that those of the opcode's struct are there. */
+	/** Reads a u32 at an offset in the message. `parse` has verified that the opcode's struct is complete. */
 	uint32(offset: number): number {
 		return this.u32[offset >>> 2]!;
 	}
+	/** Reads an s64 at an offset in the message. */
 	int64(offset: number): bigint {
 		return this.#i64[offset >>> 3]!;
 	}
+	/** Reads a u64 at an offset in the message. */
 	uint64(offset: number): bigint {
 		return BigInt.asUintN(64, this.#i64[offset >>> 3]!);
 	}
-	/** A 64-bit field as a number; exact below 2^53. */
+	/** Reads a u64 as a number, which is exact below 2^53. */
 	number(offset: number): number {
 		return this.u32[(offset >>> 2) + 1]! * 0x1_0000_0000 + this.u32[offset >>> 2]!;
 	}
 
-	/** The data of a WRITE: a view, kept while the size stays the same. */
+	/** Returns a view of a WRITE's data. The view is reused while the size is unchanged. */
 	writeData(): Buffer {
 		const size = this.uint32(56);
 		if (this.#data?.length !== size)
@@ -147,9 +154,9 @@ export class RequestBuffer {
 	}
 
 	/**
-	 * Checks the message in `memory` and finds its parts; reads nothing beyond `length`.
-	 * @param length bytes that were read
-	 * @returns undefined when it is a whole request of a known opcode
+	 * Validates the message in `memory` and locates its parts. Reads nothing beyond `length`.
+	 * @param length The number of bytes read from the device.
+	 * @returns undefined for a complete request with a known opcode.
 	 */
 	parse(length: number): ParseFailure | undefined {
 		this.length = length;
@@ -173,7 +180,7 @@ export class RequestBuffer {
 		return undefined;
 	}
 
-	/** Handles are ours and below 2^31. */
+	/** hekafsd allocates all handles, and they are below 2^31. */
 	#takeHandle(offset: number): boolean {
 		this.fh = this.u32[offset >>> 2]! | 0;
 		return this.u32[(offset >>> 2) + 1] === 0 && this.fh >= 0;
@@ -191,7 +198,7 @@ export class RequestBuffer {
 		return this.tail === this.end ? undefined : 'name';
 	}
 
-	/** The next NUL-terminated string, at least one byte long, without the NUL. */
+	/** Consumes the next non-empty NUL-terminated string, and returns it without the NUL. */
 	#takeName(slash: boolean): Buffer | undefined {
 		const start = this.tail;
 		let at = start;
@@ -205,7 +212,7 @@ export class RequestBuffer {
 		return this.memory.subarray(start, at);
 	}
 
-	/** The one supplementary group in the extensions behind `end` (FUSE_CREATE_SUPP_GROUP), if any. */
+	/** Returns the supplementary group from the extensions after `end` (FUSE_CREATE_SUPP_GROUP), if any. */
 	suppGroup(): number | undefined {
 		let at = this.end;
 		while (this.length - at >= 16) {

@@ -1,4 +1,4 @@
-/** From request bytes to the operation, and from its answer to reply bytes: golden fixtures, and random messages. */
+/** Tests request decoding and reply encoding against golden fixtures and random messages. */
 import test, {type ExecutionContext} from 'ava';
 import fc from 'fast-check';
 import {Dispatcher, NO_REPLY} from '../../../src/fuse/dispatch.ts';
@@ -17,7 +17,7 @@ const setUp = (overrides: Partial<FilesystemOps> = {}) => {
 	const request = new RequestBuffer(MAX_WRITE);
 	const reply = new ReplyBuffer(MAX_WRITE);
 	const dispatcher = new Dispatcher(ops, request, reply);
-	/** @returns the reply's bytes, undefined when there is none */
+	/** Dispatches a request, and returns the reply's bytes, if any. */
 	const send = (bytes: Uint8Array): Buffer | undefined => {
 		request.memory.fill(0xee);
 		request.memory.set(bytes);
@@ -31,7 +31,7 @@ const setUp = (overrides: Partial<FilesystemOps> = {}) => {
 	return {calls, request, reply, dispatcher, send};
 };
 
-/** A request made of an opcode and a body, from node 1. */
+/** Builds a request for node ID 1. */
 const message = (opcode: number, body: Uint8Array = Buffer.alloc(0)): Buffer => {
 	const bytes = Buffer.alloc(IN_HEADER_SIZE + body.length);
 	bytes.writeUInt32LE(bytes.length, 0);
@@ -48,7 +48,7 @@ const only = (t: ExecutionContext, calls: readonly Recorded[]): Recorded => {
 };
 const text = (value: unknown): string => (Buffer.isBuffer(value) ? value.toString('latin1') : String(value));
 
-test('LOOKUP: the name, the caller, and fuse_entry_out', t => {
+test('LOOKUP decodes the name and the caller, and replies with fuse_entry_out', t => {
 	const {send, calls, dispatcher} = setUp();
 	t.deepEqual(send(goldenBytes('request-lookup')), goldenBytes('reply-entry'));
 	const {name, args} = only(t, calls);
@@ -61,10 +61,10 @@ test('LOOKUP: the name, the caller, and fuse_entry_out', t => {
 		[0x1122334455667788n, 1000, 100, 4242, undefined],
 	);
 	const {buffer, byteOffset, length} = args[2] as Buffer;
-	t.is(new Uint8Array(buffer)[byteOffset + length], 0, 'the NUL stands right behind the name');
+	t.is(new Uint8Array(buffer)[byteOffset + length], 0, 'a NUL follows the name');
 });
 
-test('GETATTR: the handle stands behind its flag', t => {
+test('GETATTR passes the handle only if its flag is set', t => {
 	const {send, calls} = setUp();
 	t.deepEqual(send(goldenBytes('request-getattr')), goldenBytes('reply-attr'));
 	t.deepEqual(only(t, calls).args.slice(1), [5, 7]);
@@ -73,7 +73,7 @@ test('GETATTR: the handle stands behind its flag', t => {
 	t.deepEqual(only(t, without.calls).args.slice(1), [1, undefined]);
 });
 
-test('SETATTR: only what is to change', t => {
+test('SETATTR passes only the fields marked valid', t => {
 	const {send, calls} = setUp();
 	t.deepEqual(send(goldenBytes('request-setattr')), goldenBytes('reply-attr'));
 	t.deepEqual(only(t, calls).args[2] as SetAttr, {
@@ -88,7 +88,7 @@ test('SETATTR: only what is to change', t => {
 	});
 });
 
-test('WRITE: the data is a view of the request', t => {
+test('WRITE passes its data without copying', t => {
 	const {send, calls, request} = setUp();
 	const reply = send(goldenBytes('request-write'));
 	t.is(reply?.readUInt32LE(16), 5);
@@ -97,7 +97,7 @@ test('WRITE: the data is a view of the request', t => {
 	t.is((data as Buffer).buffer, request.memory.buffer);
 });
 
-test('READ: into the reply, behind its header', t => {
+test('READ reads directly into the reply buffer', t => {
 	const {send} = setUp({
 		read: (_caller, _nodeid, _fh, _offset, _flags, into) => into.write('content', 'latin1'),
 	});
@@ -106,7 +106,7 @@ test('READ: into the reply, behind its header', t => {
 	t.is(reply?.toString('latin1', OUT_HEADER_SIZE), 'content');
 });
 
-test('RENAME2, SETXATTR and BATCH_FORGET: all parts arrive', t => {
+test('RENAME2, SETXATTR and BATCH_FORGET decode all arguments', t => {
 	const rename = setUp();
 	rename.send(goldenBytes('request-rename2'));
 	t.deepEqual(only(t, rename.calls).args.slice(1).map(text), ['3', 'old', '9', 'new', '1']);
@@ -124,14 +124,14 @@ test('RENAME2, SETXATTR and BATCH_FORGET: all parts arrive', t => {
 	);
 });
 
-test('CREATE: entry and handle, with the supplementary group', t => {
+test('CREATE decodes the supplementary group, and replies with an entry and a handle', t => {
 	const {send, calls, dispatcher} = setUp();
 	t.deepEqual(send(goldenBytes('request-create')), goldenBytes('reply-create'));
 	t.deepEqual(only(t, calls).args.slice(1).map(text), ['1', 'f', '65', '33188', '18']);
 	t.is(dispatcher.caller.suppGroup, 777);
 });
 
-test('CREATE: extensions of other kinds are passed over, and none is a group', t => {
+test('CREATE skips unknown extensions', t => {
 	const create = goldenBytes('request-create');
 	const name = create.subarray(0, create.length - 16);
 	const foreign = Buffer.alloc(16);
@@ -150,7 +150,7 @@ test('CREATE: extensions of other kinds are passed over, and none is a group', t
 	t.is(dispatcher.caller.suppGroup, undefined);
 });
 
-test('READDIR and READDIRPLUS: records as the kernel wants them, and no more than fit', t => {
+test('READDIR and READDIRPLUS encode as many entries as fit', t => {
 	const body = Buffer.alloc(40);
 	body.writeUInt32LE(7, 0);
 	const ask = (opcode: number, size: number): Buffer => {
@@ -183,7 +183,7 @@ test('READDIR and READDIRPLUS: records as the kernel wants them, and no more tha
 	t.is(tiny.send(ask(OPCODE.READDIR, 8))?.readInt32LE(4), -ERRNO.EIO);
 });
 
-test('STATFS, GETLK, errors', t => {
+test('encodes STATFS, GETLK and error replies', t => {
 	const {send} = setUp();
 	t.deepEqual(send(message(OPCODE.STATFS)), goldenBytes('reply-statfs'));
 	t.deepEqual(send(message(OPCODE.GETLK, Buffer.alloc(48))), goldenBytes('reply-lock'));
@@ -191,7 +191,7 @@ test('STATFS, GETLK, errors', t => {
 	t.deepEqual(absent.send(goldenBytes('request-lookup')), goldenBytes('reply-error'));
 });
 
-test('GETXATTR: size 0 asks for the size only', t => {
+test('GETXATTR with size 0 returns only the size', t => {
 	const {send, calls} = setUp();
 	const ask = (size: number): Buffer | undefined => {
 		const body = Buffer.from('\0\0\0\0\0\0\0\0user.k\0');
@@ -206,7 +206,7 @@ test('GETXATTR: size 0 asks for the size only', t => {
 	);
 });
 
-test('undo takes back exactly what the answer gave', t => {
+test('undo rolls back exactly what the reply granted', t => {
 	const undone = (opcode: number, body: Uint8Array): unknown => {
 		const {send, dispatcher, calls} = setUp();
 		send(message(opcode, body));
@@ -227,24 +227,24 @@ test('undo takes back exactly what the answer gave', t => {
 		return calls.length;
 	};
 	for (const opcode of [OPCODE.SETLK, OPCODE.SETLKW]) {
-		t.is(locked(opcode, 0), 2, 'a lock that came too late is let go');
-		t.is(locked(opcode, 1), 1, 'the owner still relies on the one that it had before');
+		t.is(locked(opcode, 0), 2, 'a newly acquired lock is released');
+		t.is(locked(opcode, 1), 1, 'a lock that the owner already held is kept');
 	}
 });
 
-test('ENOSYS, which the kernel would remember, comes only from opcodes that are not offered', t => {
+test('returns ENOSYS only for unimplemented opcodes', t => {
 	const {send} = setUp({setxattr: () => -ERRNO.ENOSYS});
 	t.is(send(goldenBytes('request-setxattr'))?.readInt32LE(4), -ERRNO.EOPNOTSUPP);
 	t.is(send(message(OPCODE.STATX, Buffer.alloc(24)))?.readInt32LE(4), -ERRNO.ENOSYS);
 	t.is(send(message(OPCODE.IOCTL, Buffer.alloc(32)))?.readInt32LE(4), -ERRNO.ENOTTY);
 });
 
-test('no result but an errno goes to the kernel, which would have the client wait for ever', t => {
+test('throws on an invalid errno, which would hang the client', t => {
 	const {send} = setUp({fsync: () => -4000});
-	t.throws(() => send(message(OPCODE.FSYNC, Buffer.alloc(16))), {message: '-4000 is no errno'});
+	t.throws(() => send(message(OPCODE.FSYNC, Buffer.alloc(16))), {message: '-4000 is not a valid errno'});
 });
 
-test('random messages: never a throw, never a byte from outside the message, always a sound reply', t => {
+test('handles random messages without throwing, reading out of bounds or replying with an invalid length', t => {
 	const {ops, calls} = recordingOps();
 	const request = new RequestBuffer(MAX_WRITE);
 	const reply = new ReplyBuffer(MAX_WRITE);
@@ -285,5 +285,5 @@ test('random messages: never a throw, never a byte from outside the message, alw
 		}),
 		{numRuns: 20_000},
 	);
-	t.true(parsed > 1000, `${parsed} were sound`);
+	t.true(parsed > 1000, `${parsed} were valid`);
 });

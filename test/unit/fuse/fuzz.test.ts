@@ -1,4 +1,4 @@
-/** Millions of hostile messages through parser, dispatcher and encoder: no throw, no byte from outside, a sound reply or none. */
+/** Fuzzes the parser, dispatcher and encoder for exceptions, out-of-bounds accesses and invalid replies. */
 import {readdirSync} from 'node:fs';
 import {randomInt} from 'node:crypto';
 import test from 'ava';
@@ -13,10 +13,10 @@ const CASES = Number(process.env['HEKAFS_FUZZ_CASES'] ?? 1_000_000);
 const MAX_WRITE = 4096;
 const LONGEST = 400;
 const OPCODES = Object.values(OPCODE);
-/** Fields at the edges of what a parser may add up or compare. */
+/** Boundary values for the parser's sums and comparisons. */
 const EDGES = [0, 1, 0x7f, 0xff, 0x0fff, 0x1000, 0xffff, 0x7fff_ffff, 0x8000_0000, 0xffff_ffff];
 
-/** xorshift32 of G. Marsaglia, "Xorshift RNGs": quick, and the same for the same seed. */
+/** xorshift32 from G. Marsaglia, "Xorshift RNGs": fast and reproducible. */
 const generator = (seed: number): ((below: number) => number) => {
 	let state = seed | 1;
 	return below => {
@@ -31,7 +31,7 @@ const SAMPLES = readdirSync(new URL('../../../../test/golden/fuse/', import.meta
 	.filter(name => name.startsWith('request-'))
 	.map(name => goldenBytes(name.replace(/\.txt$/, '')));
 
-/** Writes a message into the buffer: a sound one damaged in some places, or noise under a known opcode. @returns its length */
+/** Writes a corrupted valid message, or noise with a known opcode, and returns its length. */
 const writeMessage = (memory: Buffer, random: (below: number) => number): number => {
 	let length: number;
 	if (random(2) === 0) {
@@ -51,13 +51,13 @@ const writeMessage = (memory: Buffer, random: (below: number) => number): number
 		if (random(2) === 0) memory[at] = random(256);
 		else memory.writeUInt32LE(EDGES[random(EDGES.length)]!, at & ~3);
 	}
-	// Truncated, oversized, or said to be longer than it is.
+	// Sometimes truncate the message, oversize it, or falsify its length field.
 	if (random(8) === 0) length = random(LONGEST);
 	memory.writeUInt32LE(random(16) === 0 ? random(LONGEST) : length, 0);
 	return random(64) === 0 ? memory.length + random(3) : length;
 };
 
-test(`${CASES} hostile messages`, t => {
+test(`survives ${CASES} malformed messages`, t => {
 	const seed = Number(process.env['HEKAFS_SEED'] ?? randomInt(1, 2 ** 31));
 	t.log(`HEKAFS_SEED=${seed}`);
 	const random = generator(seed);
@@ -65,7 +65,7 @@ test(`${CASES} hostile messages`, t => {
 	const reply = new ReplyBuffer(65_536);
 	let outside = 0;
 	let length = 0;
-	/** Every buffer that an operation is given lies in the message, or in the reply. */
+	/** Every buffer passed to an operation must lie within the message or the reply. */
 	const {ops, calls} = recordingOps();
 	const dispatcher = new Dispatcher(ops, request, reply);
 	const check = (argument: unknown): void => {
@@ -92,7 +92,7 @@ test(`${CASES} hostile messages`, t => {
 			outside++;
 		if (n % 16 === 0) dispatcher.undo(result);
 	}
-	t.log(`${sound} of ${CASES} were sound; ${Math.round(performance.now() - startMs)} ms`);
+	t.log(`${sound} of ${CASES} were valid; ${Math.round(performance.now() - startMs)} ms`);
 	t.is(outside, 0);
-	t.true(sound > CASES / 20 && sound < CASES, 'both kinds came');
+	t.true(sound > CASES / 20 && sound < CASES, 'both valid and invalid messages occurred');
 });

@@ -1,4 +1,4 @@
-/** What an interrupt finds, whichever table has the request at that moment. */
+/** Tests that an interrupt finds its request in each of the tables. */
 import test from 'ava';
 import {Control, createControlBuffer, type InFlight} from '../../../src/fuse/control.ts';
 import {interrupt, isKilled} from '../../../src/fuse/interrupts.ts';
@@ -10,36 +10,36 @@ const SLOT = 0;
 const UNIQUE = 7;
 
 const setUp = () => {
-	const answers: number[] = [];
+	const replies: number[] = [];
 	const control = new Control(createControlBuffer(1), () => 5000);
 	const table = (): RequestQueue => new RequestQueue(createQueueBuffers(4, 0, 256));
 	const parked = table();
 	const park = (): void => {
 		parked.push(Buffer.alloc(64), 64, OPCODE.SETLKW, UNIQUE, 0, 0);
 	};
-	const parts = {
+	const context: Parameters<typeof interrupt>[0] = {
 		control,
 		queue: table(),
 		parked,
-		answer: (_low: number, _high: number, error: number) => void answers.push(error),
+		answer: (_low: number, _high: number, error: number) => void replies.push(error),
 	};
-	return {answers, control, park, parts, interrupted: (ageMs = 0) => interrupt(parts, UNIQUE, 0, ageMs)};
+	return {replies, control, park, context, interrupted: (ageMs = 0) => interrupt(context, UNIQUE, 0, ageMs)};
 };
 
-test('who waits for a lock is answered at once, queued, parked or being tried', t => {
-	const {answers, control, park, parts, interrupted} = setUp();
-	parts.queue.push(Buffer.alloc(64), 64, OPCODE.SETLKW, UNIQUE, 0, 0, process.pid);
+test('interrupts a lock wait immediately, whether queued, parked or being retried', t => {
+	const {replies, control, park, context, interrupted} = setUp();
+	context.queue.push(Buffer.alloc(64), 64, OPCODE.SETLKW, UNIQUE, 0, 0, process.pid);
 	t.true(interrupted());
 	park();
 	t.true(interrupted());
 	control.begin(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
 	t.true(interrupted());
-	t.false(control.finish(SLOT), 'the worker must not answer again');
-	t.deepEqual(answers, [-ERRNO.EINTR, -ERRNO.EINTR, -ERRNO.EINTR]);
+	t.false(control.finish(SLOT), 'the worker must not reply again');
+	t.deepEqual(replies, [-ERRNO.EINTR, -ERRNO.EINTR, -ERRNO.EINTR]);
 });
 
-test('a try that ends while the interrupt looks at it is not lost: its request is found among the parked ones', t => {
-	const {answers, control, park, interrupted} = setUp();
+test('finds a lock wait that is parked again while its interrupt is handled', t => {
+	const {replies, control, park, interrupted} = setUp();
 	control.begin(SLOT, UNIQUE, 0, OPCODE.SETLKW, 0);
 	const claim = control.claimAnswer.bind(control);
 	control.claimAnswer = (request: InFlight): boolean => {
@@ -47,43 +47,43 @@ test('a try that ends while the interrupt looks at it is not lost: its request i
 		park();
 		return claim(request);
 	};
-	t.false(interrupted(), 'to be looked for again');
-	t.deepEqual(answers, []);
+	t.false(interrupted(), 'the interrupt stays pending');
+	t.deepEqual(replies, []);
 	t.true(interrupted());
-	t.deepEqual(answers, [-ERRNO.EINTR]);
+	t.deepEqual(replies, [-ERRNO.EINTR]);
 });
 
-test('what is nowhere is looked for for a second', t => {
-	const {answers, interrupted} = setUp();
+test('drops an interrupt for an unknown request after one second', t => {
+	const {replies, interrupted} = setUp();
 	t.false(interrupted(0));
 	t.false(interrupted(1000));
 	t.true(interrupted(1001));
-	t.deepEqual(answers, []);
+	t.deepEqual(replies, []);
 });
 
-test('a signal that kills nobody ends no request; what is queued is carried out', t => {
-	const {answers, control, parts, interrupted} = setUp();
+test('does not interrupt the request of a client that survives the signal', t => {
+	const {replies, control, context, interrupted} = setUp();
 	const queue = (client: number): boolean =>
-		parts.queue.push(Buffer.alloc(64), 64, OPCODE.LOOKUP, UNIQUE, 0, 0, client);
+		context.queue.push(Buffer.alloc(64), 64, OPCODE.LOOKUP, UNIQUE, 0, 0, client);
 	t.true(queue(process.pid));
-	t.false(interrupted(5000), 'its client lives');
-	t.is(parts.queue.pop(Buffer.alloc(256))?.length, 64);
+	t.false(interrupted(5000), 'the client is alive');
+	t.is(context.queue.pop(Buffer.alloc(256))?.length, 64);
 	t.true(queue(0));
 	t.false(interrupted(999));
-	t.is(parts.queue.pop(Buffer.alloc(256))?.length, 64);
+	t.is(context.queue.pop(Buffer.alloc(256))?.length, 64);
 	control.begin(SLOT, UNIQUE, 0, OPCODE.CREATE, 0, process.pid);
-	t.false(interrupted(5000), 'its client lives');
-	t.deepEqual(answers, []);
+	t.false(interrupted(5000), 'the client is alive');
+	t.deepEqual(replies, []);
 	control.begin(SLOT, UNIQUE, 0, OPCODE.CREATE, 0);
-	t.true(interrupted(5000), 'its client may live or not');
+	t.true(interrupted(5000), 'an unknown client counts as terminating');
 });
 
-test('a thread is killed when a signal is pending that it neither handles, ignores nor blocks', t => {
+test('a pending signal is fatal unless it is handled, ignored, blocked or harmless', t => {
 	const status = (own: string, shared = '0', caught = '0'): string =>
 		`Name:\tcat\nSigPnd:\t${own}\nShdPnd:\t${shared}\nSigBlk:\t0\nSigIgn:\t1000\nSigCgt:\t${caught}\n`;
 	t.true(isKilled(status('0000000000000100')), 'SIGKILL');
 	t.true(isKilled(status('0', '0000000000014000')), 'SIGTERM after SIGCHLD');
-	t.false(isKilled(status('0', '4000', '0000000000004002')), 'it handles SIGTERM');
+	t.false(isKilled(status('0', '4000', '0000000000004002')), 'SIGTERM is handled');
 	t.false(isKilled(status('0000000000010000')), 'SIGCHLD');
-	t.false(isKilled(status('0000000000001000')), 'it ignores SIGPIPE');
+	t.false(isKilled(status('0000000000001000')), 'SIGPIPE is ignored');
 });

@@ -24,10 +24,10 @@ const setUp = () => {
 	return {
 		capacity: buffers.parked.slots,
 		evicted,
-		/** Sends new requests. @returns how many of them were parked */
+		/** Sends new requests, and returns how many were parked. */
 		wait: (uid: number, count = 1): number =>
 			Array.from({length: count}, () => park(uids.push(uid) - 1)).filter(Boolean).length,
-		/** Runs the waiter. The first `refusals` attempts fail, the others succeed. @returns the attempts, in order */
+		/** Runs the poller, and returns its attempts in order. The first `refusals` attempts fail; the others succeed. */
 		serve: (refusals: number): Array<{id: number; uid: number}> => {
 			const attempts: Array<{id: number; uid: number}> = [];
 			const into = Buffer.alloc(256);

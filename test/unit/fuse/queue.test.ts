@@ -1,9 +1,9 @@
-/** The queue of requests: who finds it full waits as long as it moves. */
+/** Tests how a full request queue distinguishes progress from a stall. */
 import test from 'ava';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 
-test('whether the queue moves is found out within a moment', t => {
+test('reports progress only after a request is dequeued', t => {
 	const queue = new RequestQueue(createQueueBuffers(2, 0, 64));
 	const push = (): boolean => queue.push(Buffer.alloc(8), 8, OPCODE.LOOKUP, 1, 0, 0);
 	t.deepEqual([push(), push(), push()], [true, true, false]);

@@ -1,4 +1,4 @@
-/** What becomes of requests that a killed process has read and not answered. */
+/** Tests the recovery of requests that a killed process had read but not replied to. */
 import test from 'ava';
 import {createQueueBuffers, RequestQueue} from '../../../src/fuse/queue.ts';
 import {recallRequests, takeAll} from '../../../src/fuse/recovered-session.ts';
@@ -10,7 +10,7 @@ const NEWEST = 1_000_000n;
 const WAITS = NEWEST - 100n;
 const OLD = 2n;
 
-/** A request with that number, as it lies in a file. */
+/** Builds a request with a unique ID, in base64 as in the handover file. */
 const request = (number: bigint): string => {
 	const buffers = createQueueBuffers(4, 0, 64);
 	const message = Buffer.alloc(64);
@@ -21,25 +21,25 @@ const request = (number: bigint): string => {
 
 const recall = (hasResend: boolean) => {
 	const sent: Buffer[] = [];
-	const left = {waiting: [request(WAITS)], killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]}};
-	const taken = recallRequests(left, message => {
+	const handover = {waiting: [request(WAITS)], killed: {last: [OLD, NEWEST], released: [{nodeid: 7, fh: 9}]}};
+	const recovered = recallRequests(handover, message => {
 		sent.push(Buffer.from(message));
 		return hasResend ? message.length : -ERRNO.EINVAL;
 	});
-	return {taken, sent, left};
+	return {recovered, sent, handover};
 };
 
-test('the kernel gives them out again, also those that wait for a lock', t => {
-	const {taken, sent} = recall(true);
-	t.deepEqual(taken, []);
+test('relies on the kernel to resend all requests, including lock waits', t => {
+	const {recovered, sent} = recall(true);
+	t.deepEqual(recovered, []);
 	t.deepEqual(sent, [Buffer.from([16, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0])]);
 });
 
-test('a kernel that can not gets EIO for each that may be under way, and none for who waits for a lock', t => {
-	const {taken, sent, left} = recall(false);
-	t.deepEqual(taken.slice(0, -1), left.waiting);
+test('without RESEND, fails every possibly outstanding request with EIO, except lock waits', t => {
+	const {recovered, sent, handover} = recall(false);
+	t.deepEqual(recovered.slice(0, -1), handover.waiting);
 	const release = new RequestBuffer(4096);
-	t.is(release.parse(Buffer.from(taken.at(-1)!, 'base64').copy(release.memory)), undefined);
+	t.is(release.parse(Buffer.from(recovered.at(-1)!, 'base64').copy(release.memory)), undefined);
 	t.deepEqual([release.opcode, release.nodeid, release.fh], [OPCODE.RELEASE, 7, 9]);
 	const answers = sent.slice(1);
 	const numbers = answers.map(answer => answer.readBigUInt64LE(8));
@@ -47,10 +47,10 @@ test('a kernel that can not gets EIO for each that may be under way, and none fo
 	for (const number of [OLD, WAITS - 2n, WAITS + 2n, NEWEST, NEWEST + 2n])
 		t.true(numbers.includes(number), `${number}`);
 	t.false(numbers.includes(WAITS));
-	t.false(numbers.includes(0n), 'that would be a notification');
+	t.false(numbers.includes(0n), 'unique ID 0 would be a notification');
 });
 
-test('after a reload only who waits for a lock is left', t => {
+test('after a reload, recovers only the lock waits', t => {
 	const waiting = [request(WAITS)];
 	const never = (): number => {
 		t.fail('sent');

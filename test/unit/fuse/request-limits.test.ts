@@ -10,13 +10,13 @@ import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 
 const NONE = {defaultS: 0, maxS: 0};
 
-test('no limit on the machine: none is asked for, and deadlines are our own', t => {
+test('requests no timeout and keeps the deadlines if the machine sets no limit', t => {
 	t.deepEqual([limitToAskFor(NONE), limitOfOthers(NONE), answerWithinMs(NONE)], [0, 0, Infinity]);
 	const own = deadlines({deadlineMs: 7000, deadlinesMs: {WRITE: 90_000}, requestLimits: NONE});
 	t.deepEqual([own[OPCODE.LOOKUP], own[OPCODE.WRITE], own[OPCODE.SETLKW]], [7000, 90_000, 0]);
 });
 
-test("a default does not count for who asks for more; the machine's longest does, and no less than the kernel can measure", t => {
+test("overrides the default timeout, respects the maximum, and rounds up to the kernel's check interval", t => {
 	t.deepEqual([limitToAskFor({defaultS: 5, maxS: 0}), limitOfOthers({defaultS: 5, maxS: 0})], [65_535, 15]);
 	t.deepEqual([limitToAskFor({defaultS: 0, maxS: 60}), limitOfOthers({defaultS: 0, maxS: 60})], [60, 60]);
 	t.deepEqual(
@@ -26,7 +26,7 @@ test("a default does not count for who asks for more; the machine's longest does
 	t.true(answerWithinMs({defaultS: 0, maxS: 1}) < 15_000);
 });
 
-test('where there is a limit, whatever gets an answer gets it before', t => {
+test("caps every deadline below the kernel's timeout", t => {
 	const requestLimits = {defaultS: 0, maxS: 30};
 	const all = deadlines({deadlineMs: 5000, deadlinesMs: {WRITE: 90_000}, requestLimits});
 	for (const [name, opcode] of Object.entries(OPCODE)) {
@@ -36,7 +36,7 @@ test('where there is a limit, whatever gets an answer gets it before', t => {
 	t.is(all[OPCODE.LOOKUP], 5000);
 });
 
-test('reads what is set here', t => {
+test("reads this machine's limits", t => {
 	const {defaultS, maxS} = readRequestLimits();
 	t.true(Number.isInteger(defaultS) && Number.isInteger(maxS));
 });

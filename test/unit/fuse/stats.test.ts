@@ -3,7 +3,7 @@ import {addUp, BOUNDS_MS, createTallyBuffer, RESULTS, Tally} from '../../../src/
 import {OPCODE} from '../../../src/fuse/wire/abi.ts';
 import {ERRNO} from '../../../src/posix/errno.ts';
 
-test('what several threads counted is added up by opcode and result', t => {
+test('sums the counts of several threads by opcode and result', t => {
 	const buffer = createTallyBuffer(2);
 	const [first, second, main] = [0, 1, 2].map(slot => new Tally(buffer, slot));
 	first!.count(OPCODE.LOOKUP, 128);
@@ -25,7 +25,7 @@ test('what several threads counted is added up by opcode and result', t => {
 	);
 });
 
-test('a duration goes into the bucket whose bound it does not pass', t => {
+test('counts a duration in the first bucket whose bound it does not exceed', t => {
 	const buffer = createTallyBuffer(1);
 	const tally = new Tally(buffer, 0);
 	for (const ms of [0, 0.1, 0.11, 10_000, 10_001]) tally.took(OPCODE.READ, ms);
@@ -35,7 +35,7 @@ test('a duration goes into the bucket whose bound it does not pass', t => {
 	t.true(Math.abs(sum!.durationsMs - 20_001.21) < 1e-6);
 });
 
-test('whatever opcode and result come, the count stays inside the part', t => {
+test('stays within its shard for any opcode and result', t => {
 	const buffer = createTallyBuffer(1);
 	for (const opcode of [0, 63, 64, 4096])
 		for (const result of [-1, -4095, -5000, 7]) new Tally(buffer, 0).count(opcode, result);
@@ -47,7 +47,7 @@ test('whatever opcode and result come, the count stays inside the part', t => {
 	t.true(new Float64Array(buffer).subarray(new Float64Array(buffer).length / 2).every(cell => cell === 0));
 });
 
-test("of the workers' parts only the used ones are added up, and the main thread's always", t => {
+test("sums only the used worker shards, and always the main thread's", t => {
 	const buffer = createTallyBuffer(4);
 	for (const slot of [0, 1, 4]) new Tally(buffer, slot).count(OPCODE.READ, 0);
 	t.deepEqual(

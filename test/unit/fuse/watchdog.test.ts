@@ -1,4 +1,4 @@
-/** The shared tables and the watchdog, without threads or a kernel: deadlines, interrupts, queueing, growth. */
+/** Tests deadlines, interrupts, queuing and pool sizing, without threads or a kernel. */
 import test from 'ava';
 import fc from 'fast-check';
 import {Control, createControlBuffer} from '../../../src/fuse/control.ts';
@@ -10,7 +10,7 @@ import {ERRNO} from '../../../src/posix/errno.ts';
 
 const SLOTS = 4;
 
-/** @param idle share of the processors' time that nobody uses */
+/** @param idle The idle fraction of CPU time. */
 const setUp = (workers = 3, idle = 0) => {
 	let nowMs = 0;
 	const control = new Control(createControlBuffer(8), () => nowMs);
@@ -18,10 +18,10 @@ const setUp = (workers = 3, idle = 0) => {
 	control.setDeadlineMs(OPCODE.SETLKW, 0);
 	const queue = new RequestQueue(createQueueBuffers(SLOTS, 1, 64));
 	const parked = new RequestQueue(createQueueBuffers(SLOTS, 0, 64));
-	const answers: [number, number, number][] = [];
+	const replies: [number, number, number][] = [];
 	const grown: number[] = [];
-	const late: number[] = [];
-	const answer = (low: number, high: number, error: number): void => void answers.push([low, high, error]);
+	const timedOut: number[] = [];
+	const answer = (low: number, high: number, error: number): void => void replies.push([low, high, error]);
 	const dog = new Watchdog({
 		control,
 		queue,
@@ -29,7 +29,7 @@ const setUp = (workers = 3, idle = 0) => {
 		workers,
 		maxWorkers: 8,
 		answer,
-		onOverdue: opcode => late.push(opcode),
+		onOverdue: opcode => timedOut.push(opcode),
 		grow: count => {
 			grown.push(count);
 			for (let i = 0; i < count; i++) control.prepare(control.live);
@@ -48,36 +48,36 @@ const setUp = (workers = 3, idle = 0) => {
 	};
 	const push = (unique: number, opcode: number = OPCODE.READ, readAtMs = nowMs): boolean =>
 		queue.push(Buffer.from(`request ${unique}`), 16, opcode, unique, 0, readAtMs);
-	const interruptible = {control, queue, parked, answer};
-	return {control, queue, parked, answers, grown, late, watchdog, push, interruptible};
+	const interruptible: Parameters<typeof interrupt>[0] = {control, queue, parked, answer};
+	return {control, queue, parked, replies, grown, timedOut, watchdog, push, interruptible};
 };
 
-test('an overdue request is answered ETIMEDOUT once, and its worker learns it', t => {
-	const {control, watchdog, answers, late} = setUp();
+test('fails an overdue request with ETIMEDOUT once, and stops its worker from replying', t => {
+	const {control, watchdog, replies, timedOut} = setUp();
 	control.prepare(3);
 	control.begin(3, 11, 22, OPCODE.READ, 0);
 	watchdog.tick(1000);
-	t.deepEqual(answers, []);
+	t.deepEqual(replies, []);
 	t.false(control.isAnswered(3));
 	watchdog.tick(1001);
 	watchdog.tick(1026);
-	t.deepEqual(answers, [[11, 22, -ERRNO.ETIMEDOUT]]);
+	t.deepEqual(replies, [[11, 22, -ERRNO.ETIMEDOUT]]);
 	t.true(control.isAnswered(3));
-	t.false(control.finish(3), 'the worker must not answer');
+	t.false(control.finish(3), 'the worker must not reply');
 	control.begin(3, 12, 22, OPCODE.READ, 1026);
-	t.true(control.finish(3), 'the next one it may');
+	t.true(control.finish(3), 'the worker may reply to the next request');
 	t.is(watchdog.overdueAnswered, 1);
-	t.deepEqual(late, [OPCODE.READ]);
+	t.deepEqual(timedOut, [OPCODE.READ]);
 });
 
 test('a request without a deadline is never overdue', t => {
-	const {control, watchdog, answers} = setUp();
+	const {control, watchdog, replies} = setUp();
 	control.begin(0, 11, 0, OPCODE.SETLKW, 0);
 	watchdog.tick(1_000_000);
-	t.deepEqual(answers, []);
+	t.deepEqual(replies, []);
 });
 
-test('what was seen of one request can not answer the next', t => {
+test('a stale snapshot cannot claim the next request in the slot', t => {
 	const {control} = setUp();
 	control.begin(0, 11, 0, OPCODE.READ, 0);
 	const seen = control.inFlight(0)!;
@@ -87,15 +87,15 @@ test('what was seen of one request can not answer the next', t => {
 	t.true(control.finish(0));
 });
 
-test('overdue requests leave the queue; those that give back stay', t => {
-	const {queue, watchdog, answers, late, push} = setUp();
+test('expires overdue queued requests, except RELEASE', t => {
+	const {queue, watchdog, replies, timedOut, push} = setUp();
 	push(1);
 	push(2, OPCODE.RELEASE);
 	watchdog.tick(500);
 	push(3);
 	watchdog.tick(1001);
-	t.deepEqual(answers, [[1, 0, -ERRNO.ETIMEDOUT]]);
-	t.deepEqual(late, [OPCODE.READ]);
+	t.deepEqual(replies, [[1, 0, -ERRNO.ETIMEDOUT]]);
+	t.deepEqual(timedOut, [OPCODE.READ]);
 	const into = Buffer.alloc(64);
 	queue.pop(into);
 	t.is(into.toString('latin1', 0, 9), 'request 2');
@@ -103,8 +103,8 @@ test('overdue requests leave the queue; those that give back stay', t => {
 	t.is(queue.pop(into), undefined);
 });
 
-test('interrupts: lock waits at once, others after a second, unknown ones are forgotten', t => {
-	const {control, queue, watchdog, answers, push, interruptible} = setUp();
+test('interrupts lock waits immediately and other requests after a second, and drops unknown interrupts', t => {
+	const {control, queue, watchdog, replies, push, interruptible} = setUp();
 	push(1);
 	t.false(interrupt(interruptible, 1, 0, 999));
 	t.true(interrupt(interruptible, 1, 0, 1000));
@@ -118,11 +118,11 @@ test('interrupts: lock waits at once, others after a second, unknown ones are fo
 	control.addInterrupt(99, 0);
 	watchdog.tick(999);
 	t.deepEqual(
-		answers.map(a => a[0]),
+		replies.map(a => a[0]),
 		[1, 2],
 	);
 	watchdog.tick(1000);
-	t.deepEqual(answers.at(-1), [3, 0, -ERRNO.EINTR]);
+	t.deepEqual(replies.at(-1), [3, 0, -ERRNO.EINTR]);
 	watchdog.tick(2100);
 	let left = 0;
 	control.forEachInterrupt(() => (left++, false));
@@ -131,14 +131,14 @@ test('interrupts: lock waits at once, others after a second, unknown ones are fo
 	t.false(interrupt(interruptible, 5, 0, 0), 'a RELEASE must run');
 });
 
-test('the pool grows when a queue stands still for a tick, doubling at most, up to its limit', t => {
+test('a stalled queue at most doubles the pool per tick, up to the limit', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
 	control.prepare(0);
 	control.prepare(1);
 	watchdog.tick(0);
 	push(1);
 	watchdog.tick(25);
-	t.deepEqual(grown, [], 'it may just have come');
+	t.deepEqual(grown, [], 'the request may have just arrived');
 	push(2);
 	push(3);
 	watchdog.tick(50);
@@ -147,13 +147,13 @@ test('the pool grows when a queue stands still for a tick, doubling at most, up 
 	t.deepEqual(grown, [2, 3]);
 	queue.pop(Buffer.alloc(64));
 	watchdog.tick(100);
-	t.deepEqual(grown, [2, 3], 'someone takes');
+	t.deepEqual(grown, [2, 3], 'the queue is making progress');
 	watchdog.tick(125);
 	watchdog.tick(150);
 	t.deepEqual(grown, [2, 3, 1], 'no more than 8');
 });
 
-test('while others are done, waiting requests get one thread more at a time, up to the number that was asked for', t => {
+test('a slow queue adds one worker at a time, up to the configured number', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
 	control.prepare(0);
 	control.prepare(1);
@@ -167,7 +167,7 @@ test('while others are done, waiting requests get one thread more at a time, up 
 	t.is(control.live, 3);
 });
 
-test('a queue that always has requests, each for a moment only, gets no thread more', t => {
+test('does not grow the pool if each request is queued only briefly', t => {
 	const {control, queue, watchdog, grown, push} = setUp();
 	control.prepare(0);
 	control.prepare(1);
@@ -191,7 +191,7 @@ const crowd = ({control, queue, watchdog, push}: ReturnType<typeof setUp>, looks
 	}
 };
 
-test('a queue that always has requests gets more threads while processors are idle, up to the number that was asked for', t => {
+test('a constant backlog grows the pool to the configured number only while CPUs are idle', t => {
 	const idle = setUp(6, 0.5);
 	crowd(idle, 9);
 	t.deepEqual(idle.grown, []);
@@ -203,7 +203,7 @@ test('a queue that always has requests gets more threads while processors are id
 	t.deepEqual(busy.grown, []);
 });
 
-test('now and then a request that waits for a moment is no crowd', t => {
+test('does not grow the pool for an occasional backlog', t => {
 	const {queue, watchdog, push, grown} = setUp(6, 0.5);
 	for (let look = 0; look < 200; look++) {
 		if (look % 3 === 0) push(look);
@@ -213,7 +213,7 @@ test('now and then a request that waits for a moment is no crowd', t => {
 	t.deepEqual(grown, []);
 });
 
-test('the last free worker stays free; surplus ones retire in calm times only', t => {
+test('keeps the last worker free, and retires surplus workers only after an idle period', t => {
 	const {control, watchdog} = setUp();
 	for (let slot = 0; slot < 3; slot++) {
 		control.prepare(slot);
@@ -233,12 +233,12 @@ test('the last free worker stays free; surplus ones retire in calm times only', 
 	t.deepEqual([control.live, control.free], [2, 2]);
 	t.true(control.leaveFree(1));
 	control.begin(1, 5, 6, OPCODE.READ, 0);
-	t.is(control.cleanUp(1)?.uniqueLow, 5, 'the orphan of a worker that crashed');
+	t.is(control.cleanUp(1)?.uniqueLow, 5, 'the request of a crashed worker');
 	control.cleanUp(0);
 	t.deepEqual([control.live, control.free], [0, 0]);
 });
 
-test('the queue keeps its order and its bytes under any sequence of steps', t => {
+test('the queue preserves order and content under any sequence of operations', t => {
 	const step = fc.oneof(
 		fc.record({
 			kind: fc.constant('push' as const),
@@ -281,17 +281,17 @@ test('the queue keeps its order and its bytes under any sequence of steps', t =>
 	);
 });
 
-test('who waits for a lock is answered EINTR when interrupted, and ETIMEDOUT only with a deadline of its own', t => {
-	const {control, parked, watchdog, answers, interruptible} = setUp();
+test('a lock wait gets EINTR when interrupted, and ETIMEDOUT only if SETLKW has a deadline', t => {
+	const {control, parked, watchdog, replies, interruptible} = setUp();
 	const park = (unique: number): boolean =>
 		parked.push(Buffer.from('lock'), 4, OPCODE.SETLKW, unique, 0, control.now());
 	t.true(park(1) && park(2));
 	t.true(interrupt(interruptible, 1, 0, 0));
-	t.deepEqual(answers, [[1, 0, -ERRNO.EINTR]]);
+	t.deepEqual(replies, [[1, 0, -ERRNO.EINTR]]);
 	watchdog.tick(1_000_000);
 	t.is(parked.count, 1);
 	control.setDeadlineMs(OPCODE.SETLKW, 500);
 	watchdog.tick(2_000_000);
-	t.deepEqual(answers.at(-1), [2, 0, -ERRNO.ETIMEDOUT]);
+	t.deepEqual(replies.at(-1), [2, 0, -ERRNO.ETIMEDOUT]);
 	t.is(parked.count, 0);
 });

@@ -1,4 +1,4 @@
-/** The codec alone: malformed messages, INIT, notifications. */
+/** Tests the codec: malformed messages, INIT and notifications. */
 import test from 'ava';
 import fc from 'fast-check';
 import {answerInit} from '../../../src/fuse/wire/init.ts';
@@ -17,7 +17,7 @@ const load = (bytes: Uint8Array): RequestBuffer => {
 	return request;
 };
 
-/** The golden message after a change, and what the parser says to it. */
+/** Parses a golden message after applying a change to it. */
 const parse = (
 	name: string,
 	change: (bytes: Buffer) => Buffer = bytes => bytes,
@@ -39,7 +39,7 @@ for (const name of [
 	'create',
 	'init',
 ])
-	test(`${name}: accepted whole, refused at every shorter length`, t => {
+	test(`accepts a complete ${name} request and rejects every truncation`, t => {
 		t.is(parse(name), undefined);
 		const {length} = goldenBytes(`request-${name}`);
 		// INIT of an older kernel ends after its flags.
@@ -57,7 +57,7 @@ for (const name of [
 		}
 	});
 
-test('says why a message is no request', t => {
+test('reports why a message is invalid', t => {
 	const change = (at: number, value: number) => (b: Buffer) => (b.writeUInt32LE(value, at), b);
 	t.is(
 		parse('lookup', b => b.subarray(0, 39)),
@@ -76,7 +76,7 @@ test('says why a message is no request', t => {
 	t.is(parse('setxattr', change(40, 4)), 'truncated');
 });
 
-test('names: not empty, no slash, no NUL inside, ended', t => {
+test('requires names to be non-empty, NUL-terminated and free of slashes and inner NULs', t => {
 	const lookup = (name: string): ParseFailure | undefined =>
 		parse('lookup', b => withLength(Buffer.concat([b.subarray(0, 40), Buffer.from(name, 'latin1')])));
 	t.is(lookup('\xff\xfe\0'), undefined);
@@ -84,7 +84,7 @@ test('names: not empty, no slash, no NUL inside, ended', t => {
 		t.is(lookup(bad), 'name', JSON.stringify(bad));
 });
 
-test('INIT: asks for what we can and no more', t => {
+test('INIT requests exactly the supported capabilities', t => {
 	const request = load(goldenBytes('request-init'));
 	request.parse(goldenBytes('request-init').length);
 	const reply = new ReplyBuffer(4096);
@@ -99,7 +99,7 @@ test('INIT: asks for what we can and no more', t => {
 	t.is(typeof outcome === 'string' ? outcome : outcome.minor, 41);
 });
 
-test('INIT: an older kernel gets its own minor and none of the newer flags; a newer major asks again', t => {
+test('INIT adapts to an older minor version, retries a newer major, and rejects unsupported ones', t => {
 	const answer = (major: number, minor: number, flags: number) => {
 		const bytes = goldenBytes('request-init');
 		bytes.writeUInt32LE(major, 40);
@@ -112,13 +112,13 @@ test('INIT: an older kernel gets its own minor and none of the newer flags; a ne
 	};
 	t.deepEqual(answer(7, 31, 1), {minor: 31, flags: 1, flags2: 0});
 	t.deepEqual(answer(7, 31, 2), {minor: 31, flags: 0, flags2: 0}, 'locks only when wanted');
-	t.deepEqual(answer(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'attributes in listings, too');
+	t.deepEqual(answer(7, 31, 1 << 13), {minor: 31, flags: 0, flags2: 0}, 'READDIRPLUS only when wanted');
 	t.is(answer(8, 0, 1), 'retry');
 	t.is(answer(7, 22, 1), 'too-old');
 	t.is(answer(6, 0, 1), 'too-old');
 });
 
-test('INIT: asks for time where the kernel limits it and knows how to be asked', t => {
+test('INIT requests a timeout only if one is wanted and the kernel supports it', t => {
 	const asked = (offered: number, requestTimeoutS: number): readonly number[] => {
 		const bytes = goldenBytes('request-init');
 		bytes.writeUInt32LE(offered, 56);
@@ -135,7 +135,7 @@ test('INIT: asks for time where the kernel limits it and knows how to be asked',
 	t.deepEqual(asked(0, 65535), [0, 0]);
 });
 
-test('notifications and error replies, byte by byte', t => {
+test('encodes notifications and error replies', t => {
 	t.deepEqual(encodeInvalInode(42, -1n, 0n), goldenBytes('notify-inval-inode'));
 	t.deepEqual(encodeInvalEntry(1, Buffer.from('abc')), goldenBytes('notify-inval-entry'));
 	const error = Buffer.alloc(16);
@@ -143,18 +143,18 @@ test('notifications and error replies, byte by byte', t => {
 	t.deepEqual(error, goldenBytes('reply-error'));
 });
 
-test('device numbers as the kernel packs them', t => {
+test('encodes device numbers as the kernel does', t => {
 	t.is(encodeDevice(8, 1), 0x801);
 	t.is(encodeDevice(0xfff, 0xfffff), 0xffffffff);
 });
 
-test("every opcode has a number of its own below the tables' limit", t => {
+test('opcodes are unique and below the table limit', t => {
 	const numbers = Object.values(OPCODE);
 	t.is(new Set(numbers).size, numbers.length);
 	t.true(Math.max(...numbers) < 64);
 });
 
-/** A record as getdents64(2) makes it: linux/dirent.h, padded to 8 with whatever was there. */
+/** Builds a getdents64(2) record (linux/dirent.h), padded to a multiple of 8 with garbage. */
 const recordOf = (ino: bigint, next: bigint, type: number, name: Uint8Array): Buffer => {
 	const length = (19 + name.length + 1 + 7) & ~7;
 	const record = Buffer.alloc(length, 0x5a);
@@ -167,13 +167,13 @@ const recordOf = (ino: bigint, next: bigint, type: number, name: Uint8Array): Bu
 	return record;
 };
 
-test('a record of getdents64 becomes the same bytes as its parts', t => {
+test('putRecord and putDirent produce the same bytes', t => {
 	const name = fc.uint8Array({minLength: 1, maxLength: 255, min: 1});
 	const number = fc.bigInt({min: 0n, max: 2n ** 63n - 1n});
 	fc.assert(
 		fc.property(number, number, fc.nat(14), name, (ino, next, type, bytes) => {
 			const record = recordOf(ino, next, type, bytes);
-			// Something stands before it, as in a listing.
+			// Use a nonzero offset, as in a real listing.
 			const records = Buffer.alloc(16 + record.length);
 			records.set(record, 16);
 			const words = new Uint32Array(records.buffer, records.byteOffset, records.length >>> 2);
