@@ -1,4 +1,7 @@
-/** Modes, owners, times, inode flags, and the state of a whole filesystem. Every function returns ≥ 0 or a negative errno. */
+/**
+ * Bindings for modes, owners, timestamps, inode flags and statfs. All return a non-negative result or a negative
+ * errno.
+ */
 import {bind, checked, type CString} from './libc.ts';
 
 const sysFchmod = bind<(fd: number, mode: number) => number>('int fchmod(int fd, unsigned int mode)');
@@ -17,13 +20,13 @@ const sysUtimensat = bind<(dirfd: number, path: CString, times: Buffer, flags: n
 const sysFutimens = bind<(fd: number, times: Buffer) => number>('int futimens(int fd, const void *times)');
 const sysFstatfs = bind<(fd: number, into: Buffer) => number>('int fstatfs(int fd, void *into)');
 
-/** Stands for "leave as it is" in the owner calls: (uid_t)-1. */
+/** (uid_t)-1, which leaves the owner or group unchanged in the chown calls. */
 export const KEEP_ID = 0xffffffff;
 
-/** A time stamp in seconds since 1970 (may be negative) and nanoseconds, the current time, or unchanged. */
+/** A timestamp in seconds since the Unix epoch (may be negative) and nanoseconds; the current time; or no change. */
 export type TimeChange = {readonly sec: bigint; readonly nsec: number} | 'now' | 'omit';
 
-/** linux/stat.h: in place of nanoseconds. */
+/** Special values of tv_nsec, from linux/stat.h. */
 const UTIME_NOW = 0x3fffffff;
 const UTIME_OMIT = 0x3ffffffe;
 const timesCell = Buffer.alloc(32);
@@ -34,20 +37,27 @@ const putTime = (time: TimeChange, at: number): void => {
 	timesCell.writeBigInt64LE(BigInt(nsec), at + 8);
 };
 
+/** Changes the mode of an open file. See fchmod(2). */
 export const fchmod = (fd: number, mode: number): number => checked(sysFchmod(fd, mode));
 
-/** Follows symbolic links. */
+/** Changes the mode of a path, following symbolic links. See fchmodat(2). */
 export const fchmodat = (dirfd: number, path: CString, mode: number): number =>
 	checked(sysFchmodat(dirfd, path, mode, 0));
 
-/** @param uid, gid KEEP_ID leaves one as it is */
+/** Changes the owner and group of an open file. KEEP_ID leaves either unchanged. See fchown(2). */
 export const fchown = (fd: number, uid: number, gid: number): number => checked(sysFchown(fd, uid, gid));
 
-/** @param flags AT.SYMLINK_NOFOLLOW, AT.EMPTY_PATH (then `dirfd` may be an O.PATH descriptor) */
+/**
+ * Changes the owner and group of a path. See fchownat(2).
+ * @param flags AT.SYMLINK_NOFOLLOW, or AT.EMPTY_PATH, with which `dirfd` may be an O.PATH descriptor.
+ */
 export const fchownat = (dirfd: number, path: CString, uid: number, gid: number, flags: number): number =>
 	checked(sysFchownat(dirfd, path, uid, gid, flags));
 
-/** @param flags AT.SYMLINK_NOFOLLOW, AT.EMPTY_PATH (Linux ≥ 5.8) or 0 */
+/**
+ * Sets the timestamps of a path. See utimensat(2).
+ * @param flags AT.SYMLINK_NOFOLLOW, AT.EMPTY_PATH (Linux 5.8 and later) or 0.
+ */
 export const utimensat = (
 	dirfd: number,
 	path: CString,
@@ -60,7 +70,7 @@ export const utimensat = (
 	return checked(sysUtimensat(dirfd, path, timesCell, flags));
 };
 
-/** Times of an open file (not of an O.PATH descriptor). */
+/** Sets the timestamps of an open file, which must not be an O.PATH descriptor. See futimens(3). */
 export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): number => {
 	putTime(atime, 0);
 	putTime(mtime, 16);
@@ -68,7 +78,7 @@ export const futimens = (fd: number, atime: TimeChange, mtime: TimeChange): numb
 };
 
 export const STATFS_SIZE = 120;
-/** Byte offsets in `struct statfs` of 64-bit architectures (asm-generic/statfs.h); all are 64-bit words. */
+/** Byte offsets in `struct statfs` on 64-bit architectures (asm-generic/statfs.h). All fields have 64 bits. */
 export const STATFS = {
 	type: 0,
 	bsize: 8,
@@ -86,7 +96,11 @@ export const STATFS = {
 /** FUSE_SUPER_MAGIC of linux/magic.h: `type` of every FUSE filesystem, a GlusterFS mount among them. */
 export const FUSE_SUPER_MAGIC = 0x65735546n;
 
-/** @param fd may be an O.PATH descriptor. @param into at least STATFS_SIZE bytes */
+/**
+ * Reads the statistics of a filesystem. See fstatfs(2).
+ * @param fd May be an O.PATH descriptor.
+ * @param into At least STATFS_SIZE bytes.
+ */
 export const fstatfs = (fd: number, into: Buffer): number => checked(sysFstatfs(fd, into));
 
 const sysIoctl = bind<(fd: number, request: number, argument: Buffer) => number>(
@@ -94,8 +108,8 @@ const sysIoctl = bind<(fd: number, request: number, argument: Buffer) => number>
 );
 
 /**
- * Inode flags are what chattr(1) sets, on filesystems that know them. linux/fs.h, for 64-bit machines: the kernel reads and writes an
- * int in spite of the `long` in the macro.
+ * The ioctls behind chattr(1), from linux/fs.h for 64-bit machines. The kernel reads and writes an int, despite the
+ * `long` in the macro.
  */
 const FS_IOC_GETFLAGS = 0x80086601;
 const FS_IOC_SETFLAGS = 0x40086602;
@@ -107,14 +121,14 @@ export const FS_SYNCHRONOUS = 0x8;
 
 const flagsCell = Buffer.alloc(8);
 
-/** @returns the flags of an open file or directory, or a negative errno (ENOTTY, EOPNOTSUPP: not known there) */
+/** Returns the inode flags of an open file or directory; -ENOTTY or -EOPNOTSUPP if the filesystem has none. */
 export const getInodeFlags = (fd: number): number => {
 	flagsCell.fill(0);
 	const result = checked(sysIoctl(fd, FS_IOC_GETFLAGS, flagsCell));
 	return result < 0 ? result : flagsCell.readInt32LE(0);
 };
 
-/** @returns 0 or a negative errno */
+/** Replaces the inode flags of an open file or directory. Returns 0 or a negative errno. */
 export const setInodeFlags = (fd: number, flags: number): number => {
 	flagsCell.fill(0);
 	flagsCell.writeInt32LE(flags, 0);

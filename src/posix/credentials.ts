@@ -1,4 +1,7 @@
-/** Filesystem identity of the calling *thread*: the libc calls that glibc does not spread over all threads. */
+/**
+ * Changes the filesystem credentials of the calling thread only, using calls that glibc does not broadcast to all
+ * threads.
+ */
 import {ENOSYS} from './errno.ts';
 import {bind, checked, syscallNumber, type Int64} from './libc.ts';
 
@@ -10,20 +13,21 @@ const sysSyscall = bind<(number: Int64, size: Int64, list: Buffer | null) => Int
 const sysSyscall0 = bind<(number: Int64) => Int64>('int64_t syscall(int64_t number)');
 
 /**
- * Sets the uid that this thread's file accesses are checked with and new files get. Leaving 0 also drops the thread's
- * file capabilities, going back to 0 restores them (capabilities(7)). Can't report failure. @returns the uid before
+ * Sets the uid for this thread's permission checks and new files. A nonzero uid also drops the thread's file
+ * capabilities, and returning to 0 restores them (capabilities(7)). The call cannot report failure.
+ * @returns The previous uid.
  */
 export const setfsuid = (uid: number): number => sysSetfsuid(uid);
 
-/** As `setfsuid`, for the group. Set it before the uid. @returns the gid before */
+/** Like `setfsuid`, for the group; call this one first. Returns the previous gid. */
 export const setfsgid = (gid: number): number => sysSetfsgid(gid);
 
 const groupsCell = Buffer.alloc(4 * 64);
 
 /**
- * Sets the supplementary groups of this thread by the raw system call (glibc's setgroups changes all threads).
- * @param groups at most 64
- * @returns 0 or a negative errno
+ * Sets this thread's supplementary groups with the raw system call, because glibc's setgroups changes all threads.
+ * @param groups Only the first 64 are used.
+ * @returns 0 or a negative errno.
  */
 export const setThreadGroups = (groups: readonly number[]): number => {
 	const number = syscallNumber('setgroups');
@@ -33,7 +37,7 @@ export const setThreadGroups = (groups: readonly number[]): number => {
 	return checked(sysSyscall(number, count, groupsCell));
 };
 
-/** The calling thread's id, as /proc/<pid>/task lists it. */
+/** Returns the calling thread's ID, as listed in /proc/PID/task. */
 export const gettid = (): number => {
 	const number = syscallNumber('gettid');
 	return number === undefined ? -ENOSYS : checked(sysSyscall0(number));

@@ -133,18 +133,18 @@ export const ERRNO = {
 	ERFKILL: 132,
 } as const;
 
-/** The two that this folder itself needs. */
+/** Shorthands for the bindings in this folder. */
 export const {EIO, ENOSYS} = ERRNO;
 
 const NAMES = new Map<number, string>(Object.entries(ERRNO).map(([name, number]) => [number, name]));
 
-/** The name of an errno, given with either sign: `errnoName(-2)` is `ENOENT`; unknown numbers give `errno 4711`. */
+/** Returns the name of an errno of either sign: `errnoName(-2)` is `ENOENT`. Unknown numbers give `errno 4711`. */
 export const errnoName = (errno: number): string => NAMES.get(Math.abs(errno)) ?? `errno ${Math.abs(errno)}`;
 
-/** An error as node:fs throws it. */
+/** Creates an error with a `code`, like those that node:fs throws. */
 export const systemError = (code: string, what: string): NodeJS.ErrnoException =>
 	Object.assign(new Error(`${code}: ${what}`), {code});
 
-/** Whether an error is one of these system errors. */
+/** Whether a system error has one of these codes, such as `ENOENT`. */
 export const isCode = (error: unknown, ...codes: string[]): boolean =>
 	codes.includes((error as NodeJS.ErrnoException).code ?? '');

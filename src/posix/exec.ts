@@ -1,4 +1,4 @@
-/** Replaces the program of this process: number, working directory, and descriptors that are to be kept stay. */
+/** Bindings for execve(2), which preserves the process ID, the working directory and selected descriptors. */
 import {bind, checked, cstring, type CString} from './libc.ts';
 
 const sysFcntl = bind<(fd: number, command: number, argument: number) => number>(
@@ -12,14 +12,17 @@ const sysExecve = bind<
 const F_SETFD = 2;
 const FD_CLOEXEC = 1;
 
-/** Says whether a descriptor outlives the next execve(2), in this process and in each that it starts. @returns 0 or a negative errno */
+/**
+ * Clears or sets FD_CLOEXEC. A descriptor without it is also inherited by every child process.
+ * @returns 0 or a negative errno.
+ */
 export const keepInExec = (fd: number, isKept: boolean): number =>
 	checked(sysFcntl(fd, F_SETFD, isKept ? 0 : FD_CLOEXEC));
 
 /**
- * Begins anew with another program. All threads end, whatever they do.
- * @param argv with the program's name first
- * @returns only when that fails: a negative errno
+ * Replaces this process's program. All other threads are terminated, whatever they are doing.
+ * @param argv The arguments, starting with the program's name.
+ * @returns A negative errno; on success the call does not return.
  */
 export const execve = (program: string, argv: readonly string[], env: NodeJS.ProcessEnv): number =>
 	checked(

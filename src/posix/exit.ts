@@ -1,4 +1,4 @@
-/** Ends this process, also where Node.js can't. */
+/** Terminates this process even when a regular Node.js exit would hang. */
 import {constants} from 'node:os';
 import {bind} from './libc.ts';
 
@@ -10,19 +10,19 @@ const sysSignal = bind<(signal: number, handler: number) => number>(
 
 /** asm-generic/signal-defs.h */
 const SIG_DFL = 0;
-/** An exit takes milliseconds. The rest is for a machine that is overloaded. */
+/** An exit takes milliseconds; the margin is for overloaded machines. */
 const EXIT_LIMIT_S = 10;
 
-/** Ends this process without any of the clean-up that Node.js does. */
+/** Calls _exit(2), skipping all of Node.js's cleanup. */
 export const exitAtOnce = (code: number): void => void sysExit(code);
 
 /**
- * Has the kernel end this process with SIGALRM if its exit hangs. An exiting Node.js waits for all its threads and runs no timers. A thread
- * may be in a dead mount, and Node.js 24 was seen to wait for one of V8's for ever.
+ * Arranges for SIGALRM to kill this process if its exit hangs. An exiting Node.js joins all threads and runs no
+ * timers. A thread may be stuck in a dead mount, and Node.js 24 has been seen to wait indefinitely for a V8 thread.
  */
 export const limitExit = (): void => {
 	process.on('exit', () => {
-		// execa listens for this signal while a program runs, and no listener is called any more.
+		// execa handles SIGALRM while a subprocess runs, but listeners are no longer called at this point.
 		sysSignal(constants.signals.SIGALRM, SIG_DFL);
 		sysAlarm(EXIT_LIMIT_S);
 	});

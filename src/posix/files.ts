@@ -1,9 +1,11 @@
-/** Open files: open, read, write, sync, size, duplicate. Every function returns ≥ 0 or a negative errno. */
+/** Bindings for calls on open files. All return a non-negative result or a negative errno. */
 import {constants} from 'node:fs';
 import {ENOSYS} from './errno.ts';
 import {bind, checked, checked64, type CString, cstring, type Int64, syscallNumber} from './libc.ts';
 
-/** Flags of open(2). Some differ between x86_64 and aarch64; those come from node, which was compiled for the machine. */
+/**
+ * Flags of open(2). Those that differ between x86_64 and aarch64 come from Node.js, which is compiled for the machine.
+ */
 export const O = {
 	RDONLY: 0,
 	WRONLY: 1,
@@ -57,7 +59,10 @@ const sysCopyFileRange = bind<
 	'int64_t copy_file_range(int from, void *fromOffset, int to, void *toOffset, size_t size, unsigned int flags)',
 );
 
-/** @param mode permission bits when O.CREAT or O.TMPFILE is among the flags. @returns a descriptor */
+/**
+ * Opens a file and returns its descriptor. See openat(2).
+ * @param mode The permission bits, for O.CREAT and O.TMPFILE.
+ */
 export const openat = (dirfd: number, path: CString, flags: number, mode = 0): number =>
 	checked(sysOpenat(dirfd, path, flags, mode));
 
@@ -71,8 +76,10 @@ const RESOLVE_WITHIN = 0x01 | 0x04 | 0x08;
 const howCell = Buffer.alloc(24);
 
 /**
- * Opens what lies below a directory on the same mount: no mount point, symbolic link or `..` leads out of it.
- * @param flags as for `openat`, to open what exists. @returns a descriptor
+ * Opens an existing file beneath a directory, without crossing mount points, following symbolic links or escaping
+ * through `..`.
+ * @returns A descriptor or a negative errno.
+ * @see openat2(2)
  */
 export const openWithin = (dirfd: number, path: CString, flags: number): number => {
 	const number = syscallNumber('openat2');
@@ -82,41 +89,51 @@ export const openWithin = (dirfd: number, path: CString, flags: number): number 
 	return checked(sysOpenat2(number, dirfd, path, howCell, howCell.length));
 };
 
-/** The descriptor is gone whatever the result is (Linux, also after EINTR and EIO): never call it again. */
+/** Closes a descriptor. Never retry: Linux frees it even when the result is EINTR or EIO. */
 export const close = (fd: number): number => checked(sysClose(fd));
 
-/** @returns bytes read, 0 at the end */
+/** Reads at the file position. Returns the number of bytes read, 0 at the end of the file. */
 export const read = (fd: number, into: Buffer, size: number = into.length): number =>
 	checked(sysRead(fd, into, size));
 
-/** @returns bytes written, which may be fewer than given */
+/** Writes at the file position. Returns the number of bytes written, which may be less than `size`. */
 export const write = (fd: number, data: Buffer, size: number = data.length): number =>
 	checked(sysWrite(fd, data, size));
 
-/** @returns bytes read, 0 at the end */
+/** Reads at an offset. Returns the number of bytes read, 0 at the end of the file. */
 export const pread = (fd: number, into: Buffer, offset: Int64, size: number = into.length): number =>
 	checked(sysPread(fd, into, size, offset));
 
-/** @returns bytes written, which may be fewer than given */
+/** Writes at an offset. Returns the number of bytes written, which may be less than `size`. */
 export const pwrite = (fd: number, data: Buffer, offset: Int64, size: number = data.length): number =>
 	checked(sysPwrite(fd, data, size, offset));
 
+/** Flushes a file's data and metadata to storage. See fsync(2). */
 export const fsync = (fd: number): number => checked(sysFsync(fd));
+/** Flushes a file's data to storage. See fdatasync(2). */
 export const fdatasync = (fd: number): number => checked(sysFdatasync(fd));
+/** Sets the size of an open file. See ftruncate(2). */
 export const ftruncate = (fd: number, size: Int64): number => checked(sysFtruncate(fd, size));
 
-/** @param mode FALLOC_FL_* bits of linux/falloc.h; 0 reserves */
+/**
+ * Allocates or deallocates a range of a file. See fallocate(2).
+ * @param mode FALLOC_FL_* bits from linux/falloc.h; 0 allocates.
+ */
 export const fallocate = (fd: number, mode: number, offset: Int64, length: Int64): number =>
 	checked(sysFallocate(fd, mode, offset, length));
 
-/** @param whence 0 SET, 1 CUR, 2 END, 3 DATA, 4 HOLE. @returns the new offset or a negative errno, as bigint */
+/**
+ * Moves the file position.
+ * @param whence 0 SET, 1 CUR, 2 END, 3 DATA, 4 HOLE.
+ * @returns The new offset or a negative errno.
+ */
 export const lseek = (fd: number, offset: Int64, whence: number): bigint =>
 	checked64(sysLseek(fd, offset, whence));
 
 const fromOffsetCell = Buffer.alloc(8);
 const toOffsetCell = Buffer.alloc(8);
 
-/** Copies between two open files at the given offsets; neither file position moves. @returns bytes copied */
+/** Copies between two open files without moving their positions. Returns the number of bytes copied. */
 export const copyFileRange = (
 	from: number,
 	fromOffset: bigint,
@@ -131,12 +148,12 @@ export const copyFileRange = (
 
 const sysDup = bind<(fd: number) => number>('int dup(int fd)');
 
-/** A second descriptor of the same open file. @returns a descriptor or a negative errno */
+/** Returns a second descriptor for the same open file. See dup(2). */
 export const dup = (fd: number): number => checked(sysDup(fd));
 
 /**
- * Has the filesystem below do what it does on close(2) (FUSE sends FLUSH on each close), without closing.
- * @returns 0 or a negative errno
+ * Triggers the filesystem's flush by closing a duplicate of the descriptor. FUSE sends FLUSH on each close(2).
+ * @returns 0 or a negative errno.
  */
 export const flush = (fd: number): number => {
 	const second = dup(fd);
@@ -150,7 +167,8 @@ const sysMemfdCreate = bind<(name: CString, flags: number) => number>(
 const MFD_CLOEXEC = 1;
 
 /**
- * Makes a file that exists only in memory, as long as a descriptor of it is open. @param name shown in /proc only. @returns a
- * descriptor, or a negative errno
+ * Creates an anonymous file in memory, which exists while a descriptor refers to it. See memfd_create(2).
+ * @param name Shown only in /proc.
+ * @returns A descriptor or a negative errno.
  */
 export const memoryFile = (name: string): number => checked(sysMemfdCreate(cstring(name), MFD_CLOEXEC));

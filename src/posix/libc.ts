@@ -1,24 +1,27 @@
-/** The door to libc: the only file that imports koffi. A call runs on the calling thread and blocks it, unless it is pooled. */
+/**
+ * The FFI layer over libc, and the only file that imports koffi. Calls block the calling thread unless they are
+ * pooled.
+ */
 import koffi from 'koffi';
 import {EIO} from './errno.ts';
 
 /**
- * The process's own symbols: node is linked with libc, so neither its file name nor its flavour needs to be known.
- * Variadic functions (openat, fcntl, ioctl, syscall) are declared with fixed arguments: on x86_64 and aarch64 Linux
- * integers and pointers travel in the same registers either way.
+ * The process's own symbols. Node.js is linked with libc, so the library's file name and flavour need not be known.
+ * Variadic functions (openat, fcntl, ioctl, syscall) are declared with fixed arguments: on x86_64 and aarch64 Linux,
+ * integers and pointers are passed in the same registers either way.
  */
 const library = koffi.load(null);
 
-/** A size or an offset: bigint only where it may pass 2^53. */
+/** A size or an offset; a bigint only where it may exceed 2^53. */
 export type Int64 = number | bigint;
 
 /**
- * A path or name as libc takes it: bytes, with a NUL *right behind* the view's last byte in the same memory, so that
- * names inside a FUSE request need no copy. The view itself has no NUL. Make others with `cstring`.
+ * A path or name for libc: a view whose last byte is immediately followed by a NUL in the same memory. The NUL is not
+ * part of the view, so names inside a FUSE request can be passed without copying. Create others with `cstring`.
  */
 export type CString = Buffer;
 
-/** Copies text (UTF-8) or bytes into memory with a NUL behind it. */
+/** Copies UTF-8 text or bytes into NUL-terminated memory. */
 export const cstring = (text: string | Uint8Array): CString => {
 	const bytes = typeof text === 'string' ? Buffer.from(text) : text;
 	const memory = Buffer.alloc(bytes.length + 1);
@@ -26,7 +29,7 @@ export const cstring = (text: string | Uint8Array): CString => {
 	return memory.subarray(0, bytes.length);
 };
 
-/** Memory whose address can stand in a C structure, for the life of the thread. */
+/** Allocates memory with a stable address, for use in C structures. It is valid for the life of the thread. */
 export const nativeMemory = (size: number): {readonly memory: Buffer; readonly address: bigint} => {
 	const block: unknown = koffi.alloc('uint8_t', size);
 	return {memory: Buffer.from(koffi.view(block, size)), address: koffi.address(block)};
@@ -43,21 +46,27 @@ const sysMemmove = library.func('uintptr_t memmove(void *to, const void *from, s
 	size: number,
 ) => number | bigint;
 
-/** Where bytes lie in this process's memory. It stays the same only for those of a SharedArrayBuffer, and as long as that exists. */
+/** Returns the address of a view's bytes. It is stable only for a SharedArrayBuffer, and only while that is alive. */
 export const addressOf = (bytes: Uint8Array): number => Number(sysMemmove(bytes, bytes, 0));
 
-/** Turns libc's -1 with `errno` into a negative errno; other results go through. To be called right after the call. */
+/**
+ * Converts libc's -1 into the negative errno, and passes other results through. Call it immediately after the libc
+ * call.
+ */
 export const checked = (result: Int64): number => {
 	if (result !== -1) return Number(result);
-	// errno is per thread and nothing runs between the two calls; 0 would mean success and must not come out of here.
+	// errno is per thread, and nothing runs between the two calls. Never return 0 here, which would mean success.
 	const errno = koffi.errno();
 	return errno > 0 ? -errno : -EIO;
 };
 
-/** The arguments of the calls that are in the pool. */
+/** The arguments of pooled calls in progress, retained against garbage collection. */
 const inPool = new Set<unknown>();
 
-/** Binds a C prototype for libuv's pool. @returns a function that resolves as `checked` returns; its buffers must not be used until then */
+/**
+ * Binds a C prototype to run in libuv's thread pool.
+ * @returns A function that resolves with the result or a negative errno. Its buffers must not be used until then.
+ */
 // oxlint-disable-next-line typescript/no-unnecessary-type-parameters -- the caller states the C function's arguments, as for `bind`
 export const bindPooled = <A extends readonly unknown[]>(
 	prototype: string,
@@ -68,7 +77,7 @@ export const bindPooled = <A extends readonly unknown[]>(
 		inPool.add(args);
 		try {
 			return await new Promise((resolve, reject) => {
-				// errno is that of this call only inside the callback.
+				// errno belongs to this call only inside the callback.
 				func.async(...args, (error: Error | null, result: Int64) =>
 					error ? reject(error) : resolve(checked(result)),
 				);
@@ -79,23 +88,23 @@ export const bindPooled = <A extends readonly unknown[]>(
 	};
 };
 
-/** `checked` for results that may pass 2^53. */
+/** Like `checked`, for results that may exceed 2^53. */
 export const checked64 = (result: Int64): bigint =>
 	result === -1 ? BigInt(checked(result)) : BigInt(result);
 
-/** Numbers of the system calls that libc does not wrap as we need them; they differ per architecture. */
+/** Numbers of the system calls that have no suitable libc wrapper, by architecture. */
 const SYSCALLS = {
 	x64: {getdents64: 217, setgroups: 116, gettid: 186, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
 	arm64: {getdents64: 61, setgroups: 159, gettid: 178, openat2: 437, pidfdOpen: 434, pidfdGetfd: 438},
 } as const;
 
-/** The number of a system call, or undefined on an architecture that is not supported. */
+/** Returns the number of a system call; undefined on an unsupported architecture. */
 export const syscallNumber = (name: keyof (typeof SYSCALLS)['x64']): number | undefined => {
 	const table = (SYSCALLS as Partial<Record<string, Record<typeof name, number>>>)[process.arch];
 	return table?.[name];
 };
 
-/** Start directory of `*at` calls: the current directory (only for absolute paths here). */
+/** The `dirfd` for the current directory. HekaFS uses it only with absolute paths. */
 export const AT_FDCWD = -100;
 /** Flags of `*at` calls, from linux/fcntl.h: the same on every architecture. */
 export const AT = {

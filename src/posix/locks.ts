@@ -1,4 +1,4 @@
-/** File locks: flock(2) and open-file-description locks of fcntl(2). Every function returns ≥ 0 or a negative errno. */
+/** Bindings for flock(2) and the open file description (OFD) locks of fcntl(2). Failures are negative errnos. */
 import {bind, checked} from './libc.ts';
 
 const sysFlock = bind<(fd: number, operation: number) => number>('int flock(int fd, int operation)');
@@ -21,7 +21,7 @@ export interface ByteLock {
 	readonly type: number;
 	readonly start: bigint;
 	readonly end: bigint;
-	/** Only in answers of `ofdGetLock`; -1 for an open-file-description lock. */
+	/** Set only by `ofdGetLock`; -1 for an OFD lock. */
 	readonly pid: number;
 }
 export const OFFSET_MAX = 0x7fffffffffffffffn;
@@ -36,22 +36,29 @@ const putLock = (type: number, start: bigint, end: bigint): void => {
 	lockCell.writeBigInt64LE(end >= OFFSET_MAX ? 0n : end - start + 1n, 16);
 };
 
-/** A `struct flock` of its own, for an exclusive lock on all bytes. */
+/** Allocates a `struct flock` for an exclusive lock on the whole file. */
 export const wholeFileLock = (): Buffer => {
 	putLock(F.WRLCK, 0n, OFFSET_MAX);
 	return Buffer.from(lockCell);
 };
 
-/** @param operation LOCK.SH, EX or UN, with LOCK.NB for an answer at once (EAGAIN) */
+/**
+ * Acquires or releases a lock on a whole file. See flock(2).
+ * @param operation LOCK.SH, LOCK.EX or LOCK.UN. With LOCK.NB a conflict returns -EAGAIN instead of blocking.
+ */
 export const flock = (fd: number, operation: number): number => checked(sysFlock(fd, operation));
 
-/** Sets or removes an OFD lock. @param wait blocks this thread until the lock is had. @returns 0, -EAGAIN, … */
+/**
+ * Acquires or releases an OFD lock on the bytes from `start` to `end`, inclusive.
+ * @param wait Blocks this thread until the lock is granted.
+ * @returns 0, -EAGAIN on a conflict, or another negative errno.
+ */
 export const ofdSetLock = (fd: number, type: number, start: bigint, end: bigint, wait = false): number => {
 	putLock(type, start, end);
 	return checked(sysFcntlLock(fd, wait ? F_OFD_SETLKW : F_OFD_SETLK, lockCell));
 };
 
-/** @returns the lock that is in the way, one of type F.UNLCK when there is none, or a negative errno */
+/** Returns the conflicting lock, a lock of type F.UNLCK if there is none, or a negative errno. */
 export const ofdGetLock = (fd: number, type: number, start: bigint, end: bigint): ByteLock | number => {
 	putLock(type, start, end);
 	const result = checked(sysFcntlLock(fd, F_OFD_GETLK, lockCell));

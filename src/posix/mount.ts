@@ -1,4 +1,6 @@
-/** Mounts: mount(2) and umount2(2), the root of a filesystem that may vanish at any moment, and the control files of FUSE mounts. */
+/**
+ * Mounts and unmounts filesystems, opens the root of a mount safely, and controls FUSE connections through fusectl.
+ */
 import fs from 'node:fs';
 import {ERRNO} from './errno.ts';
 import {close, O, openat} from './files.ts';
@@ -27,34 +29,38 @@ export const MS = {
 	PRIVATE: 1 << 18,
 } as const;
 
-/** Flags of umount2(2). DETACH: lazy, the name goes at once and the rest when nobody uses it any more. */
+/** Flags of umount2(2). DETACH unmounts lazily: the path is freed at once, the filesystem after its last use. */
 export const MNT = {FORCE: 1, DETACH: 2, EXPIRE: 4} as const;
 /** umount2: do not follow a symbolic link at the end of the path. */
 export const UMOUNT_NOFOLLOW = 8;
 
 /**
- * Mounts a filesystem; strings are UTF-8.
- * @param flags MS.*
- * @param data the options that belong to the filesystem type
- * @returns 0 or a negative errno
+ * Mounts a filesystem. See mount(2).
+ * @param flags `MS` bits.
+ * @param data Filesystem-specific options.
+ * @returns 0 or a negative errno.
  */
 export const mount = (source: string, target: string, type: string, flags: number, data: string): number =>
 	checked(sysMount(cstring(source), cstring(target), cstring(type), flags, cstring(data)));
 
-/** @param flags MNT.*, UMOUNT_NOFOLLOW or 0. @returns 0 or a negative errno (EBUSY: in use, EINVAL: no mount) */
+/**
+ * Unmounts a filesystem. See umount2(2).
+ * @param flags `MNT` bits and UMOUNT_NOFOLLOW.
+ * @returns 0, -EBUSY if it is in use, -EINVAL if nothing is mounted there, or another negative errno.
+ */
 export const umount2 = (target: string, flags = 0): number => checked(sysUmount2(cstring(target), flags));
 
 export interface MountedRoot {
 	readonly path: string;
-	/** Number of the FUSE connection that must be mounted there; undefined: any filesystem. */
+	/** The FUSE connection that must be mounted there; undefined accepts any filesystem. */
 	readonly connection?: number | undefined;
 	/** Process id of the GlusterFS client that serves it; undefined when there is none. */
 	readonly clientPid?: number | undefined;
 }
 
 /**
- * Whether a descriptor belongs to that FUSE connection. Does not ask the filesystem.
- * @returns 0, also for no connection; -ENOTCONN when it does not; another negative errno
+ * Checks that a descriptor belongs to a FUSE connection, without sending a request to the filesystem.
+ * @returns 0 if it does or `connection` is undefined; -ENOTCONN if it does not; or another negative errno.
  */
 export const checkConnection = (fd: number, connection: number | undefined): number => {
 	if (connection === undefined) return 0;
@@ -67,8 +73,9 @@ export const checkConnection = (fd: number, connection: number | undefined): num
 };
 
 /**
- * Opens the root with O_PATH, but never the empty directory below the mount. May hang with the filesystem.
- * @returns a descriptor or a negative errno; ENOTCONN when that filesystem is no longer mounted there
+ * Opens the root of a mount with O_PATH, and never the empty directory that the mount covers. Blocks if the filesystem
+ * hangs.
+ * @returns A descriptor; -ENOTCONN if the expected filesystem is no longer mounted there; or another negative errno.
  */
 export const openMountedRoot = ({path, connection}: MountedRoot): number => {
 	const fd = openat(AT_FDCWD, cstring(path), O.PATH | O.DIRECTORY | O.CLOEXEC);
@@ -81,8 +88,8 @@ export const openMountedRoot = ({path, connection}: MountedRoot): number => {
 const CONNECTIONS = '/sys/fs/fuse/connections';
 
 /**
- * Makes /sys/fs/fuse/connections usable.
- * @returns whether it is; without it, only MNT_FORCE ends a hung mount
+ * Mounts fusectl if necessary.
+ * @returns Whether it is available. Without it, only MNT_FORCE can abort a hung mount.
  */
 const ensureFusectl = (): boolean => {
 	if (fs.existsSync(CONNECTIONS) && fs.readdirSync(CONNECTIONS).length > 0) return true;
@@ -99,18 +106,20 @@ const openControl = (number: number, name: string, flags: number): number | unde
 };
 
 /**
- * The kernel's side of a FUSE mount. Aborting it ends every call that hangs in the mount, and the program that serves it. Keeps the
- * connection's control files open: the kernel gives the number of an ended connection to the next mount, but a descriptor stays with its
- * connection (fuse_ctl_remove_conn in fs/fuse/control.c), so no other mount can be hit.
+ * The kernel's side of a FUSE mount. Aborting it fails every call that hangs in the mount, and ends the process that
+ * serves it.
+ *
+ * The control files are kept open because the kernel reuses connection numbers. A descriptor stays bound to its
+ * connection (fuse_ctl_remove_conn in fs/fuse/control.c), so it can never abort another mount.
  */
 export class FuseConnection {
 	/** N of /sys/fs/fuse/connections/N: the minor device number of the mount. */
 	readonly number: number;
 	#fd: number | undefined;
-	/** Counts requests; empty after the filesystem has gone. */
+	/** The descriptor of the `waiting` file, which reads as empty once the filesystem is gone. */
 	#waiting: number | undefined;
 
-	/** To be created while the mount exists. */
+	/** Opens the control files. The mount must exist at this point. */
 	constructor(number: number) {
 		this.number = number;
 		this.#fd = openControl(number, 'abort', fs.constants.O_WRONLY);
@@ -118,9 +127,9 @@ export class FuseConnection {
 	}
 
 	/**
-	 * Fails every waiting and every later call in the mount, and wakes all readers of the device. Never blocks; does nothing when the
-	 * connection has ended.
-	 * @returns false when the kernel offers no way to do so, or after `close`
+	 * Fails all pending and future calls in the mount, and wakes all readers of the device. Never blocks, and does
+	 * nothing if the connection has ended.
+	 * @returns false if fusectl is unavailable, or after `close`.
 	 */
 	abort(): boolean {
 		if (this.#fd === undefined) return false;
@@ -130,11 +139,11 @@ export class FuseConnection {
 
 	/** Whether the filesystem is still mounted somewhere, dead or not. False after `close`. */
 	exists(): boolean {
-		// Opened again each time, since the file can be read only once.
+		// Reopen the file each time, since it can be read only once.
 		return this.#waiting !== undefined && fs.readFileSync(`/proc/self/fd/${this.#waiting}`, 'utf8') !== '';
 	}
 
-	/** May be called again. */
+	/** Closes the control files. Idempotent. */
 	close(): void {
 		for (const fd of [this.#fd, this.#waiting]) if (fd !== undefined) fs.closeSync(fd);
 		this.#fd = this.#waiting = undefined;

@@ -1,4 +1,7 @@
-/** Directory entries: make, remove, rename, link, list. Every function returns ≥ 0 or a negative errno. */
+/**
+ * Bindings that create, remove, rename, link and list directory entries. All return a non-negative result or a
+ * negative errno.
+ */
 import {ENOSYS, ERRNO} from './errno.ts';
 import {AT_FDCWD, bind, checked, cstring, type CString, type Int64, syscallNumber} from './libc.ts';
 
@@ -27,50 +30,62 @@ const sysRenameat2 = bind<
 /** Flags of renameat2(2). */
 export const RENAME = {NOREPLACE: 1, EXCHANGE: 2, WHITEOUT: 4} as const;
 
-/** @param path empty (`EMPTY_PATH`): `dirfd` is an O.PATH descriptor of the link. @returns length of the target */
+/**
+ * Reads the target of a symbolic link into `into`, and returns its length. See readlinkat(2).
+ * @param path `EMPTY_PATH` if `dirfd` is an O.PATH descriptor of the link itself.
+ */
 export const readlinkat = (dirfd: number, path: CString, into: Buffer): number =>
 	checked(sysReadlinkat(dirfd, path, into, into.length));
 
+/** Creates a directory. See mkdirat(2). */
 export const mkdirat = (dirfd: number, path: CString, mode: number): number =>
 	checked(sysMkdirat(dirfd, path, mode));
 
 /**
- * @param mode type and permission bits
- * @param device as FUSE and stat carry it: the kernel's 32-bit encoding equals the low half of glibc's
+ * Creates a file, FIFO, socket or device node. See mknodat(2).
+ * @param mode The type and permission bits.
+ * @param device In the kernel's 32-bit encoding, which FUSE uses and which equals the low half of glibc's.
  */
 export const mknodat = (dirfd: number, path: CString, mode: number, device: number): number =>
 	checked(sysMknodat(dirfd, path, mode, device));
 
+/** Creates a symbolic link. See symlinkat(2). */
 export const symlinkat = (target: CString, dirfd: number, path: CString): number =>
 	checked(sysSymlinkat(target, dirfd, path));
 
-/** @param flags AT.SYMLINK_FOLLOW, AT.EMPTY_PATH or 0 (a symbolic link itself gets the new name) */
+/**
+ * Creates a hard link. See linkat(2).
+ * @param flags AT.SYMLINK_FOLLOW, AT.EMPTY_PATH, or 0 to link a symbolic link itself.
+ */
 export const linkat = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): number =>
 	checked(sysLinkat(fromDir, from, toDir, to, flags));
 
-/** A path on a different filesystem, which exists on every Linux. */
+/** A path that exists on every Linux system, and is on a different filesystem than any link target. */
 export const ELSEWHERE = cstring('/proc/self');
 
-/** The result of the lookup with which a linkat(2) from ELSEWHERE began. */
+/**
+ * Converts the result of linkat(2) from FOREIGN_PATH into that of its lookup: 0, -ENOENT or another negative errno.
+ */
 export const lookupResultOf = (linked: number): number => {
 	if (linked === -ERRNO.EEXIST) return 0;
 	return linked === -ERRNO.EXDEV || linked === -ERRNO.EROFS ? -ERRNO.ENOENT : linked;
 };
 
 /**
- * Makes the kernel ask a filesystem for a name again, whatever it has cached. linkat(2) begins with that lookup, since the new name must
- * not exist, and then never makes a link to a file on another filesystem. Afterwards the kernel knows the present name and attributes.
- * @param path a name in that directory, on any filesystem but procfs
- * @returns 0, or -ENOENT when the name does not exist
+ * Forces the kernel to look up a name again, bypassing its dentry cache. linkat(2) starts with such a lookup because
+ * the new name must not exist, and then always fails because the source is on another filesystem. Afterwards the
+ * cached dentry and attributes are current.
+ * @param path A name in the directory, on any filesystem except procfs.
+ * @returns 0, -ENOENT if the name does not exist, or another negative errno.
  */
 export const lookAgain = (dirfd: number, path: CString): number =>
 	lookupResultOf(linkat(AT_FDCWD, ELSEWHERE, dirfd, path));
 
-/** @param flags AT.REMOVEDIR for a directory, else 0 */
+/** Removes a name, or a directory if `flags` is AT.REMOVEDIR. See unlinkat(2). */
 export const unlinkat = (dirfd: number, path: CString, flags = 0): number =>
 	checked(sysUnlinkat(dirfd, path, flags));
 
-/** @param flags RENAME.* or 0 */
+/** Renames an entry; `flags` are `RENAME` bits. See renameat2(2). */
 export const renameat2 = (fromDir: number, from: CString, toDir: number, to: CString, flags = 0): number =>
 	checked(sysRenameat2(fromDir, from, toDir, to, flags));
 
@@ -93,7 +108,7 @@ export const DIRENT64 = {
 /** File types in directory entries: `(mode >> 12) & 15`. */
 export const DT = {UNKNOWN: 0, FIFO: 1, CHR: 2, DIR: 4, BLK: 6, REG: 8, LNK: 10, SOCK: 12} as const;
 
-/** Raw directory entries. @returns bytes of records put into `into`, 0 at the end, or a negative errno */
+/** Reads raw directory records. Returns the number of bytes stored in `into`, 0 at the end, or a negative errno. */
 export const getdents64 = (fd: number, into: Buffer): number => {
 	const number = syscallNumber('getdents64');
 	return number === undefined ? -ENOSYS : checked(sysGetdents64(number, fd, into, into.length));
@@ -102,7 +117,7 @@ export const getdents64 = (fd: number, into: Buffer): number => {
 /** The most bytes after the name's last byte in a record: its NUL and the padding to 8. */
 const BEHIND_NAME_MAX = 8;
 
-/** Length of the name in the record that begins at `at`. */
+/** Returns the length of the name in the getdents64(2) record at offset `at`. */
 export const nameLengthOf = (records: Buffer, at: number): number => {
 	const end = at + (records[at + DIRENT64.recordLength]! | (records[at + DIRENT64.recordLength + 1]! << 8));
 	let nul = Math.max(at + DIRENT64.name, end - BEHIND_NAME_MAX);

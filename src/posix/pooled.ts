@@ -1,6 +1,6 @@
 /**
- * System calls that may hang and that node:fs lacks, made in libuv's pool. Each resolves as its namesake in this folder returns. A call that
- * hangs takes a thread of the pool, but no heap of V8. (ADR-0086)
+ * Asynchronous bindings for system calls that may hang and that node:fs lacks. Each resolves with the same result as
+ * its synchronous counterpart. They run in libuv's pool, so a hung call costs a thread but no V8 heap (ADR-0086).
  */
 import {ENOSYS, ERRNO} from './errno.ts';
 import {AT_FDCWD, bindPooled, cstring, type CString, syscallNumber} from './libc.ts';
@@ -53,9 +53,11 @@ const sysGetdents64 = bindPooled<[number, number, Buffer, number]>(
 );
 const sysFcntl = bindPooled<[number, number, Buffer]>('int fcntl(int fd, int command, void *lock)');
 
+/** Reads a file's basic attributes into `into`, of at least STATX_SIZE bytes. See statx(2). */
 export const statx = async (dirfd: number, path: CString, flags: number, into: Buffer): Promise<number> =>
 	sysStatx(dirfd, path, flags, STATX_BASIC_STATS, into);
 
+/** Reads raw directory records. Resolves with the number of bytes, 0 at the end, or a negative errno. */
 export const getdents64 = async (fd: number, into: Buffer): Promise<number> => {
 	const number = syscallNumber('getdents64');
 	return number === undefined ? -ENOSYS : sysGetdents64(number, fd, into, into.length);
@@ -64,7 +66,10 @@ export const getdents64 = async (fd: number, into: Buffer): Promise<number> => {
 /** Most values and lists of extended attributes are shorter. */
 const XATTR_USUAL_BYTES = 512;
 
-/** Makes a call that gives an extended attribute or a list of them, with as much room as that needs. @returns the bytes, or a negative errno */
+/**
+ * Runs a getxattr or listxattr call, and retries with the largest buffer if the first one is too small.
+ * @returns The bytes, or a negative errno.
+ */
 export const sized = async (call: (into: Buffer) => Promise<number>): Promise<Buffer | number> => {
 	let into = Buffer.allocUnsafe(XATTR_USUAL_BYTES);
 	let size = await call(into);
@@ -72,9 +77,13 @@ export const sized = async (call: (into: Buffer) => Promise<number>): Promise<Bu
 	return size < 0 ? size : into.subarray(0, size);
 };
 
+/** The asynchronous counterpart of `revalidateDentry` in names.ts. */
 export const lookAgain = async (dirfd: number, path: Uint8Array | string): Promise<number> =>
 	lookupResultOf(await sysLinkat(AT_FDCWD, ELSEWHERE, dirfd, cstring(path), 0));
 
-/** Takes an exclusive OFD lock on the whole file, without waiting. @returns 0, -EAGAIN, … */
+/**
+ * Takes an exclusive OFD lock on the whole file without waiting. Resolves with 0, -EAGAIN on a conflict, or another
+ * negative errno.
+ */
 export const lockWholeFile = async (fd: number): Promise<number> =>
 	sysFcntl(fd, F_OFD_SETLK, wholeFileLock());

@@ -1,4 +1,4 @@
-/** Memory of this process outside of V8's heaps: glibc's, and the pages of the program itself. */
+/** Reduces this process's memory outside the V8 heaps: glibc's malloc arenas, and the mapped pages of the binary. */
 import {readFileSync} from 'node:fs';
 import {bind} from './libc.ts';
 
@@ -12,8 +12,8 @@ const M_ARENA_MAX = -8;
 const LARGE_BYTES = 128 * 1024;
 
 /**
- * To be called before other threads start. All threads then share two heaps; by default each has its own, whose free memory no other thread
- * can use. Large blocks, such as tables of which little is used, stay outside of the heaps.
+ * Limits malloc to two arenas, and keeps large blocks, such as sparsely used tables, out of them. By default each
+ * thread has its own arena, whose free memory no other thread can use. Call this before other threads start.
  */
 export const keepMallocSmall = (): void => {
 	sysMallopt(M_ARENA_MAX, 2);
@@ -21,8 +21,8 @@ export const keepMallocSmall = (): void => {
 };
 
 /**
- * Returns malloc's free pages to the kernel. malloc itself does so only at the end of a heap, and compiling leaves free memory all over
- * them: 16 MiB after a minute of stress. Takes milliseconds.
+ * Returns malloc's free pages to the kernel. malloc itself trims only the top of an arena, but JIT compilation leaves
+ * holes throughout: 16 MiB after a minute of stress. Takes milliseconds.
  */
 export const trimMalloc = (): void => void sysMallocTrim(0);
 
@@ -40,8 +40,9 @@ interface MemoryRange {
 const MAPPING = /^(?<from>[\da-f]+)-(?<to>[\da-f]+) (?<access>\S+) \S+ \S+ \S+ *(?<file>\S.*)?$/;
 
 /**
- * Mapped files that were not written to, so the kernel can read them again. Debian's Node has its code in libraries. Pure.
- * @param smaps text of /proc/PID/smaps (Documentation/filesystems/proc.rst)
+ * Finds the read-only file mappings without modified pages, which the kernel can read back from their files. Libraries
+ * are included, because Debian's Node.js has its code in them.
+ * @param smaps The content of /proc/PID/smaps (Documentation/filesystems/proc.rst).
  */
 export const unchangedPartsOf = (smaps: string): readonly MemoryRange[] => {
 	const found: MemoryRange[] = [];
@@ -58,9 +59,9 @@ export const unchangedPartsOf = (smaps: string): readonly MemoryRange[] => {
 };
 
 /**
- * Removes the pages of Node's program and libraries from this process's memory: some 50 MiB, most of which only the start needs. Pages that
- * are needed again come from the page cache. Takes some 20 ms.
- * @returns whether it could; it needs a free descriptor
+ * Drops the resident pages of the Node.js binary and its libraries: about 50 MiB, mostly needed only at startup. Pages
+ * that are needed again come from the page cache. Takes about 20 ms.
+ * @returns false on failure, for example if no descriptor is free.
  */
 export const leaveProgramPages = (): boolean => {
 	let parts;

@@ -1,9 +1,10 @@
-/** What /proc says of a process. */
+/** Reads the state and identity of processes from /proc. */
 import {readFileSync} from 'node:fs';
 
 /**
- * Reads a small file in the run directory or in /proc. Synchronously, without Node's thread pool: these reads at each turn of the loop were a third
- * of the work of an idle `hekafsd`.
+ * Reads a small file in /proc or the run directory. It is synchronous because, through the thread pool, these reads on
+ * each tick of the control loop were a third of an idle hekafsd's work.
+ * @returns An empty string on any error.
  */
 export const readOrNothing = (path: string): string => {
 	try {
@@ -13,33 +14,44 @@ export const readOrNothing = (path: string): string => {
 	}
 };
 
-/** From the third on: the second, the name in parentheses, may itself hold spaces and parentheses. proc_pid_stat(5). */
+/**
+ * Splits /proc/PID/stat from the third field on. The second, the name, may contain spaces and parentheses
+ * (proc_pid_stat(5)).
+ */
 const fieldsOf = (text: string): readonly string[] => text.slice(text.lastIndexOf(')') + 2).split(' ');
 const isDead = (state: string | undefined): boolean => state === 'Z' || state === 'X';
 
-/** @param text content of /proc/PID/stat. @returns undefined for a process that has ended (zombie, dead) */
+/**
+ * Extracts a process's start time, in clock ticks since boot.
+ * @param text The content of /proc/PID/stat.
+ * @returns undefined for a zombie or dead process.
+ */
 export const parseStartTicks = (text: string): string | undefined => {
 	const fields = fieldsOf(text);
 	return isDead(fields[0]) ? undefined : fields[19];
 };
 
-/** As `parseStartTicks`, of a process that may have ended. */
+/** Reads a process's start time, in clock ticks since boot; undefined if the process has exited. */
 export const startTicksOf = (pid: number): string | undefined =>
 	parseStartTicks(readOrNothing(`/proc/${pid}/stat`));
 
-/** The start time tells a process from a later one with its number. */
+/** Identifies a process. The start time distinguishes it from a later process that reuses the PID. */
 export interface ProcessIdentity {
 	readonly pid: number;
-	/** Clock ticks since the boot, as /proc/PID/stat has them. */
+	/** Clock ticks since boot, from /proc/PID/stat. */
 	readonly startTicks: string;
 }
 
+/** Reads the identity of a process. `startTicks` is empty if the process has exited. */
 export const identityOf = (pid: number): ProcessIdentity => ({pid, startTicks: startTicksOf(pid) ?? ''});
 
-/** False as soon as its main thread has ended. */
+/** Whether the process's main thread is alive. */
 export const isRunning = ({pid, startTicks}: ProcessIdentity): boolean => startTicksOf(pid) === startTicks;
 
-/** Whether all threads of the process are gone. One that hangs in a mount outlives kill -9, and its call may still take effect. */
+/**
+ * Whether all threads of the process are gone. A thread that hangs in a mount survives SIGKILL, and its call may still
+ * take effect.
+ */
 export const hasEnded = ({pid, startTicks}: ProcessIdentity): boolean => {
 	const fields = fieldsOf(readOrNothing(`/proc/${pid}/stat`));
 	const [state, threads, began] = [fields[0], fields[17], fields[19]];

@@ -23,12 +23,12 @@ const MSG_NOSIGNAL = 0x4000;
 const PATH_OFFSET = 2;
 const MAX_PATH_BYTES = 107;
 
-/** A path, or `@name` for a name of the abstract namespace (whose first byte is NUL). Undefined: it does not fit. */
+/** Encodes a path, or `@name` in the abstract namespace, as a sockaddr_un. Returns undefined if it does not fit. */
 const addressOf = (socket: string): Buffer | undefined => {
 	const name = Buffer.from(socket);
 	if (name.length === 0 || name.length > MAX_PATH_BYTES) return undefined;
 	const abstract = socket.startsWith('@');
-	// A path ends with a NUL; of an abstract name every byte counts, so there is none behind it.
+	// A path is NUL-terminated. An abstract name is not, because every byte of it counts.
 	const address = Buffer.alloc(PATH_OFFSET + name.length + (abstract ? 0 : 1));
 	address.writeUInt16LE(AF_UNIX, 0);
 	name.copy(address, PATH_OFFSET);
@@ -37,9 +37,9 @@ const addressOf = (socket: string): Buffer | undefined => {
 };
 
 /**
- * Sends one datagram without waiting.
- * @param socket path of a Unix datagram socket, or `@name`
- * @returns the number of bytes, or a negative errno (EAGAIN: the receiver is slow, ECONNREFUSED or ENOENT: there is none)
+ * Sends one datagram without blocking.
+ * @param socket The path of a Unix datagram socket, or `@name`.
+ * @returns The number of bytes sent; -EAGAIN if the receiver is slow; -ECONNREFUSED or -ENOENT if there is none.
  */
 export const sendDatagram = (socket: string, text: string): number => {
 	const address = addressOf(socket);

@@ -1,6 +1,7 @@
 /**
- * An anchor is a process that has the memory and the descriptors of this one, and does nothing. When this process is killed, both last as
- * long as the anchor, and another process can take what it needs. (ADR-0081)
+ * Starts and kills the state holder, and reads state through it. The state holder is an idle process that shares this
+ * process's memory and descriptor table. If this process is killed, both survive as long as the holder does, so
+ * another process can recover them (ADR-0081).
  */
 import {closeSync, openSync, readSync} from 'node:fs';
 import {ERRNO} from './errno.ts';
@@ -17,7 +18,7 @@ const SIG_BLOCK = 0;
 const SIG_SETMASK = 2;
 /** sigset_t */
 const SIGNALS_BYTES = 128;
-/** It calls one function. */
+/** The holder calls only one function. */
 const STACK_BYTES = 32_768;
 /** pthread_mutex_t has 40 or 48 bytes. */
 const MUTEX_BYTES = 64;
@@ -39,7 +40,7 @@ const sysSyscall = bind<(number: number, first: number, second: number, third: n
 	'long syscall(long number, long first, long second, long third)',
 );
 
-/** The stack of the anchor, and the mutex for which it waits. */
+/** The holder's stack, and the mutex on which it blocks. */
 interface AnchorMemory {
 	readonly stack: bigint;
 	readonly mutex: bigint;
@@ -51,20 +52,20 @@ const prepare = (): AnchorMemory => {
 	block.memory.fill(0, STACK_BYTES);
 	const mutex = block.address + BigInt(STACK_BYTES);
 	sysLock(mutex);
-	// The ABIs want a stack that begins at a multiple of 16.
+	// Both ABIs require a 16-byte aligned stack.
 	return {stack: mutex & ~15n, mutex};
 };
 
 /**
- * Starts an anchor, a child of this process. It takes no memory of its own, and no processor time.
- * The anchor can't run JavaScript: it has no thread-local memory of its own. So it waits in libc for a mutex that nobody unlocks.
- * @returns its process id, or a negative errno
+ * Starts a state holder as a child of this process. It uses no memory of its own and no CPU time. Without thread-local
+ * storage it cannot run JavaScript, so it blocks in libc on a mutex that is never unlocked.
+ * @returns Its PID, or a negative errno.
  */
 export const dropAnchor = (): number => {
 	const wait = sysDlsym(0, cstring('pthread_mutex_lock'));
 	if (Number(wait) === 0) return -ERRNO.ENOSYS;
 	place ??= prepare();
-	// It inherits the mask. A signal handler would run in the memory of this process.
+	// The holder inherits the signal mask. Block everything, because a handler would run in this process's memory.
 	const before = Buffer.alloc(SIGNALS_BYTES);
 	sysSigmask(SIG_BLOCK, Buffer.alloc(SIGNALS_BYTES, 0xff), before);
 	const pid = checked(sysClone(wait, place.stack, CLONE_VM | CLONE_FILES | SIGCHLD, place.mutex));
@@ -73,56 +74,65 @@ export const dropAnchor = (): number => {
 };
 
 /**
- * Ends an anchor, and waits for that: soon over for one of this process, which still has the files.
- * @param isFormer of another process, or of what was this process before execve(2): it may hang while it closes files. Then this does not wait
- * @returns whether it has ended
+ * Kills a state holder and reaps it. This is quick for the process's own holder, since the files stay open here.
+ * @param isInherited Set for the holder of another process, or of this one before execve(2). Such a holder may hang
+ *   while it closes files, so the call does not wait.
+ * @returns Whether the holder has exited.
  */
 export const weighAnchor = (pid: number, isFormer = false): boolean => {
 	try {
 		process.kill(pid, 'SIGKILL');
 	} catch {
-		// Somebody else has ended it.
+		// Already gone.
 	}
 	const result = checked(sysWaitpid(pid, null, isFormer ? WNOHANG : 0));
-	// Not a child of this process: its parent may be slow to look for it, or never do.
+	// ECHILD: the holder has another parent, which may reap it late or never.
 	return result === -ERRNO.ECHILD ? startTicksOf(pid) === undefined : result !== 0;
 };
 
-/** Where some memory lies, in a process that may be dead when somebody reads this. */
+/** A range of a process's address space. */
 export interface MemoryPlace {
 	readonly address: number;
 	readonly bytes: number;
 }
 
+/** Returns the address and size of a shared buffer, so that another process can read it after a crash. */
 export const placeOf = (buffer: SharedArrayBuffer): MemoryPlace => ({
 	address: addressOf(new Uint8Array(buffer)),
 	bytes: buffer.byteLength,
 });
 
 /**
- * The memory and descriptors that a killed process has left with its anchor. Root may look into any process; others need the same user
- * (ptrace(2)).
+ * Gives access to the memory and descriptors of a killed process through its state holder. Requires root or the same
+ * user (ptrace(2)).
  */
 export class Remains implements Disposable {
 	readonly #memory: number;
 	readonly #process: number;
 
-	/** @param anchor its process id. Throws when it has ended */
+	/** @throws Error if the holder has exited or cannot be accessed. */
 	constructor(anchor: number) {
 		this.#memory = openSync(`/proc/${anchor}/mem`, 'r');
 		this.#process = checked(sysSyscall(syscallNumber('pidfdOpen') ?? -1, anchor, 0, 0));
 	}
 
-	/** Fills `into` with the memory from that address on. Throws when there is none */
+	/**
+	 * Fills `into` with the memory at an address.
+	 * @throws Error if the range is not mapped.
+	 */
 	read(address: number, into: Uint8Array): void {
 		for (let at = 0; at < into.length;) {
 			const length = readSync(this.#memory, into, at, into.length - at, address + at);
-			if (length === 0) throw new Error(`the memory ends at ${address + at}`);
+			if (length === 0)
+				throw new Error(`cannot read the memory of the crashed process at address ${address + at}`);
 			at += length;
 		}
 	}
 
-	/** @param fd a descriptor of the killed process. @returns one of this process for the same open file, or a negative errno */
+	/**
+	 * Duplicates a descriptor of the crashed process into this one. See pidfd_getfd(2).
+	 * @returns The new descriptor, or a negative errno.
+	 */
 	descriptor(fd: number): number {
 		return checked(sysSyscall(syscallNumber('pidfdGetfd') ?? -1, this.#process, fd, 0));
 	}

@@ -1,4 +1,7 @@
-/** statx(2) into a caller's buffer: `struct statx` has the same layout on every architecture (linux/stat.h). */
+/**
+ * Binds statx(2), which fills a caller's buffer. `struct statx` has the same layout on every architecture
+ * (linux/stat.h).
+ */
 import {bind, checked, type CString} from './libc.ts';
 
 export const STATX_SIZE = 256;
@@ -39,9 +42,10 @@ const sysStatx = bind<(fd: number, path: CString, flags: number, mask: number, i
 );
 
 /**
- * @param flags AT.*; AT.EMPTY_PATH with `EMPTY_PATH` asks for `dirfd` itself
- * @param into at least STATX_SIZE bytes
- * @returns 0 or a negative errno
+ * Reads a file's attributes.
+ * @param flags `AT` bits. AT.EMPTY_PATH with `EMPTY_PATH` refers to `dirfd` itself.
+ * @param into At least STATX_SIZE bytes.
+ * @returns 0 or a negative errno.
  */
 export const statx = (
 	dirfd: number,
@@ -51,7 +55,7 @@ export const statx = (
 	mask: number = STATX_BASIC_STATS,
 ): number => checked(sysStatx(dirfd, path, flags, mask, into));
 
-/** The state of a file, read from its `struct statx`, with the names of `FileState` in src/journal/format.ts. */
+/** Selected fields of `struct statx`, named as in `FileState` of src/journal/format.ts. */
 export interface StateOfFile {
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
@@ -64,6 +68,7 @@ export interface StateOfFile {
 	readonly gid: number;
 }
 
+/** Decodes a `struct statx` buffer. */
 export const stateFrom = (attributes: Buffer): StateOfFile => ({
 	ino: attributes.readBigUInt64LE(STATX.ino).toString(16).padStart(16, '0'),
 	size: Number(attributes.readBigUInt64LE(STATX.size)),

@@ -23,7 +23,7 @@ const STATES: Readonly<Partial<Record<string, TcpSocket['state']>>> = {
 	'0A': 'listening',
 };
 
-/** All IPv4 and IPv6 sockets in the network namespace of a process; none if the process is gone. */
+/** Lists all IPv4 and IPv6 sockets in the network namespace of a process; none if the process is gone. */
 export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocket[] =>
 	['tcp', 'tcp6']
 		.flatMap(name => readOrNothing(`/proc/${pid}/net/${name}`).trim().split('\n').slice(1))
@@ -32,10 +32,10 @@ export const listTcpSockets = (pid: number | 'self' = 'self'): readonly TcpSocke
 			return {local, remote, state: STATES[state] ?? 'other', uid: Number(uid), inode: Number(inode)};
 		});
 
-/** @param endpoint `TcpSocket.local` or `TcpSocket.remote` */
+/** Extracts the port from `TcpSocket.local` or `TcpSocket.remote`. */
 export const portOf = (endpoint: string): number => Number.parseInt(endpoint.slice(-4), 16);
 
-/** @returns The descriptor of each socket of a process, by inode; undefined if the process is gone. */
+/** Maps the inode of each socket of a process to its descriptor. Returns undefined if the process is gone. */
 export const socketDescriptorsOf = (pid: number): ReadonlyMap<number, number> | undefined => {
 	const directory = `/proc/${pid}/fd`;
 	let names;
@@ -82,7 +82,9 @@ export const findListeners = (port: number): readonly Listener[] =>
 			return {uid, pid, command, description: `${command} (process ${pid}, uid ${uid})`};
 		});
 
-/** @returns The listener on a port for an error message, such as `python3 (process 812, uid 1000)`, or `another process`. */
+/**
+ * Describes the listener on a port for an error message, as `python3 (process 812, uid 1000)` or `another process`.
+ */
 export const describeListener = (port: number): string =>
 	findListeners(port)[0]?.description ?? 'another process';
 

@@ -1,4 +1,7 @@
-/** Extended attributes, each call by path (following links), by path of the link itself (`l…`) and by descriptor (`f…`). */
+/**
+ * Bindings for extended attributes, by path, by symbolic link (`l` prefix) and by descriptor (`f` prefix). Failures
+ * are negative errnos. See xattr(7).
+ */
 import {bind, checked, type CString, cstring, type Int64} from './libc.ts';
 
 const sysSet = bind<(path: CString, name: CString, value: Buffer, size: number, flags: number) => number>(
@@ -35,36 +38,39 @@ const sysFRemove = bind<(fd: number, name: CString) => number>('int fremovexattr
 
 // By path, following symbolic links.
 
-/** @param flags XATTR.* or 0 */
+/** Sets an attribute. `flags` is XATTR_CREATE, XATTR_REPLACE or 0, as in setxattr(2). */
 export const setxattr = (path: CString, name: CString, value: Buffer, flags = 0): number =>
 	checked(sysSet(path, name, value, value.length, flags));
-/** @param into empty: only the size is asked for. @returns size of the value; -ERANGE when it does not fit */
+/** Reads an attribute and returns its size; -ERANGE if it does not fit. An empty `into` queries only the size. */
 export const getxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysGet(path, name, into, into.length));
-/** @param into empty: only the size is asked for. @returns size of the list of NUL-terminated names */
+/** Reads the NUL-terminated attribute names and returns their total size. An empty `into` queries only the size. */
 export const listxattr = (path: CString, into: Buffer): number => checked(sysList(path, into, into.length));
+/** Removes an attribute. */
 export const removexattr = (path: CString, name: CString): number => checked(sysRemove(path, name));
 
-// By path; a symbolic link itself.
+// By path, without following a final symbolic link.
 
-/** @param flags XATTR.* or 0 */
+/** Like `setxattr`, on a symbolic link itself. */
 export const lsetxattr = (path: CString, name: CString, value: Buffer, flags = 0): number =>
 	checked(sysLSet(path, name, value, value.length, flags));
-/** @param into empty: only the size is asked for. @returns size of the value; -ERANGE when it does not fit */
+/** Like `getxattr`, on a symbolic link itself. */
 export const lgetxattr = (path: CString, name: CString, into: Buffer): number =>
 	checked(sysLGet(path, name, into, into.length));
+/** Like `removexattr`, on a symbolic link itself. */
 export const lremovexattr = (path: CString, name: CString): number => checked(sysLRemove(path, name));
 
-// By descriptor (not O.PATH: EBADF).
+// By descriptor. O.PATH descriptors fail with EBADF.
 
-/** @param flags XATTR.* or 0 */
+/** Like `setxattr`, on an open file. */
 export const fsetxattr = (fd: number, name: CString, value: Buffer, flags = 0): number =>
 	checked(sysFSet(fd, name, value, value.length, flags));
-/** @param into empty: only the size is asked for. @returns size of the value; -ERANGE when it does not fit */
+/** Like `getxattr`, on an open file. */
 export const fgetxattr = (fd: number, name: CString, into: Buffer): number =>
 	checked(sysFGet(fd, name, into, into.length));
-/** @param into empty: only the size is asked for. @returns size of the list of NUL-terminated names */
+/** Like `listxattr`, on an open file. */
 export const flistxattr = (fd: number, into: Buffer): number => checked(sysFList(fd, into, into.length));
+/** Like `removexattr`, on an open file. */
 export const fremovexattr = (fd: number, name: CString): number => checked(sysFRemove(fd, name));
 
 // The extended attributes that users see.
@@ -76,6 +82,7 @@ export interface Xattr {
 
 /** The overlay hides all other namespaces. */
 const PREFIXES = ['user.', 'security.'].map(prefix => Buffer.from(prefix));
+/** Whether an attribute is in a namespace that the overlay shows to users. */
 export const isOfUsers = (name: Buffer): boolean =>
 	PREFIXES.some(prefix => name.subarray(0, prefix.length).equals(prefix));
 
@@ -83,7 +90,7 @@ export const isOfUsers = (name: Buffer): boolean =>
 export const XATTR_SIZE_MAX = 65536;
 const scratch = Buffer.alloc(XATTR_SIZE_MAX);
 
-/** Those of the descriptor's file. */
+/** Reads all user-visible attributes of an open file, skipping any that cannot be read. */
 export const readUserXattrs = (fd: number): readonly Xattr[] => {
 	const path = cstring(`/proc/self/fd/${fd}`);
 	const size = listxattr(path, scratch);

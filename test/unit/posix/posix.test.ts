@@ -1,4 +1,4 @@
-/** The bindings against the real kernel, in a temporary directory, without root. */
+/** Tests the bindings against the real kernel, in a temporary directory, without root. */
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
@@ -68,7 +68,7 @@ test.after.always(() => {
 const create = (name: string, flags: number = O.RDWR): number =>
 	openat(root, cstring(name), flags | O.CREAT | O.CLOEXEC, 0o644);
 
-test('errors come back as negative errnos', t => {
+test('returns errors as negative errnos', t => {
 	t.is(openat(root, cstring('absent'), O.RDONLY), -ERRNO.ENOENT);
 	t.is(close(-1), -ERRNO.EBADF);
 	t.is(mkdirat(root, cstring('..'), 0o755), -ERRNO.EEXIST);
@@ -78,7 +78,7 @@ test('errors come back as negative errnos', t => {
 	t.is(errnoName(4711), 'errno 4711');
 });
 
-test('the errno table is that of this machine', t => {
+test("the errno table matches this machine's", t => {
 	const table: Record<string, number> = ERRNO;
 	for (const [name, number] of Object.entries(os.constants.errno))
 		if (name in table) t.is(table[name], number, name);
@@ -110,7 +110,7 @@ test('reads and writes at offsets, also through a view in the middle of a buffer
 	t.is(close(fd), 0);
 });
 
-test('names are bytes, and a name may be a view with the NUL right behind it', t => {
+test('accepts names as raw bytes, and as views followed by a NUL', t => {
 	const name = Buffer.from([0xff, 0xfe, 0x41]);
 	close(openat(root, cstring(name), O.CREAT | O.WRONLY, 0o600));
 	t.true(fs.existsSync(Buffer.concat([Buffer.from(`${directory}/`), name])));
@@ -120,7 +120,7 @@ test('names are bytes, and a name may be a view with the NUL right behind it', t
 	t.is(unlinkat(root, message.subarray(2, 6), AT.REMOVEDIR), 0);
 });
 
-test('makes links, renames with flags, makes nodes', t => {
+test('creates links and special files, and renames with flags', t => {
 	close(create('a'));
 	close(create('b'));
 	t.is(symlinkat(cstring('to/where'), root, cstring('sym')), 0);
@@ -141,7 +141,7 @@ test('makes links, renames with flags, makes nodes', t => {
 	t.is(unlinkat(root, cstring('fifo')), 0);
 });
 
-test('opens within a mount: no link, mount point or .. leads out of it', t => {
+test('openWithin refuses symbolic links, mount points and escapes through ..', t => {
 	fs.mkdirSync(path.join(directory, 'in/side'), {recursive: true});
 	fs.symlinkSync('side', path.join(directory, 'in/link'));
 	const fd = openWithin(root, cstring('in/side'), O.PATH);
@@ -155,7 +155,7 @@ test('opens within a mount: no link, mount point or .. leads out of it', t => {
 	close(top);
 });
 
-test('statx, times with nanoseconds and OMIT, modes, owners', t => {
+test('sets timestamps, modes and owners, and reads them back with statx', t => {
 	const fd = create('times');
 	t.is(futimens(fd, {sec: -5n, nsec: 123456789}, {sec: 1n << 33n, nsec: 987654321}), 0);
 	t.is(utimensat(root, cstring('times'), 'omit', 'omit', 0), 0);
@@ -177,7 +177,7 @@ test('statx, times with nanoseconds and OMIT, modes, owners', t => {
 	close(fd);
 });
 
-test('fstatfs agrees with node', t => {
+test('fstatfs agrees with Node.js', t => {
 	const into = Buffer.alloc(STATFS_SIZE);
 	t.is(fstatfs(root, into), 0);
 	const real = fs.statfsSync(directory, {bigint: true});
@@ -186,7 +186,7 @@ test('fstatfs agrees with node', t => {
 	t.is(into.readBigInt64LE(STATFS.namelen), 255n);
 });
 
-test('user xattrs, where the filesystem has them', t => {
+test('sets, lists and removes user xattrs where supported', t => {
 	const fd = create('xattr');
 	const set = fsetxattr(fd, cstring('user.k'), Buffer.from([0, 1, 255]));
 	if (set === -ERRNO.EOPNOTSUPP) {
@@ -209,7 +209,7 @@ test('user xattrs, where the filesystem has them', t => {
 	close(fd);
 });
 
-test('flock and OFD locks between two descriptors of one file', t => {
+test('flock and OFD locks conflict between two opens of one file', t => {
 	const one = create('locks');
 	const two = create('locks');
 	t.is(flock(one, LOCK.EX | LOCK.NB), 0);
@@ -244,7 +244,7 @@ test('getdents64 lists every entry with its type', t => {
 	close(fd);
 });
 
-test('thread id, filesystem uid and inode flags can be asked for', t => {
+test('reads the thread ID, the filesystem uid and inode flags', t => {
 	t.true(gettid() > 0);
 	t.is(setfsuid(0xffffffff), process.getuid?.() ?? -1);
 	const fd = create('flags');

@@ -1,4 +1,4 @@
-/** Pages of the program leave this process's memory, and only those that can be read again. */
+/** Tests that only pages which can be read back from their files are dropped. */
 import {execFile} from 'node:child_process';
 import {promisify} from 'node:util';
 import test from 'ava';
@@ -14,7 +14,7 @@ Rss:                4096 kB
 Anonymous:          ${String(anonymous).padStart(6)} kB
 VmFlags: rd ex mr mw me`;
 
-test('only what is mapped from files, can not be written to and never was', t => {
+test('selects only read-only file mappings without modified pages', t => {
 	const smaps = [
 		mapping('00400000-00c00000', 'r--p', '/usr/bin/node', 0),
 		mapping('00c00000-01000000', 'r-xp', '/usr/bin/node', 0),
@@ -33,16 +33,16 @@ test('only what is mapped from files, can not be written to and never was', t =>
 	]);
 });
 
-test('the process needs less memory, and goes on', async t => {
+test('dropping the code pages reduces the RSS, and the process keeps working', async t => {
 	const program = `
 		const {leaveProgramPages} = await import(${JSON.stringify(MODULE)});
 		const before = process.memoryUsage.rss();
-		const could = leaveProgramPages();
+		const ok = leaveProgramPages();
 		const after = process.memoryUsage.rss();
-		console.log(JSON.stringify({could, saved: before - after, goesOn: [3, 1, 2].toSorted().join('')}));`;
+		console.log(JSON.stringify({ok, saved: before - after, sorted: [3, 1, 2].toSorted().join('')}));`;
 	const {stdout} = await run(process.execPath, ['--input-type=module', '-e', program]);
-	const {could, saved, goesOn} = JSON.parse(stdout) as {could: boolean; saved: number; goesOn: string};
-	t.true(could);
+	const {ok, saved, sorted} = JSON.parse(stdout) as {ok: boolean; saved: number; sorted: string};
+	t.true(ok);
 	t.true(saved > 10 << 20, `${saved} bytes`);
-	t.is(goesOn, '123');
+	t.is(sorted, '123');
 });
