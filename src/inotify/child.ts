@@ -1,4 +1,4 @@
-/** The process that repeats changes (replay-process.ts), as this one sees it: started, given acts, ended. */
+/** Starts, feeds and stops the inotify replay process (replay-process.ts) from hekafsd. */
 import {extname} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 import {fileURLToPath} from 'node:url';
@@ -8,17 +8,21 @@ import {type EchoAnswer, type EchoTask} from './replay-process.ts';
 
 const PROGRAM = fileURLToPath(new URL(`replay-process${extname(import.meta.url)}`, import.meta.url));
 const END_MAX_MS = 2000;
-/** It keeps nothing. */
+/** The process retains no state, so it needs little heap. */
 const SMALL = ['--no-warnings', '--max-semi-space-size=1', '--max-old-space-size=128'];
 
+/** hekafsd's handle on one replay process. */
 export class Repeater {
 	readonly #process: Confined;
 	#hear: (problem: string | undefined) => void = () => undefined;
-	/** Why it has ended; undefined: it has not. */
+	/** The exit description; undefined while the process runs. */
 	#ended: string | undefined;
 	readonly #ready: Promise<void>;
 
-	/** @param mountpoint where changes are repeated. @param admit makes the overlay listen to a process, and returns what ends that */
+	/**
+	 * Starts the process.
+	 * @param register Registers its PID with the overlay, and returns a function that unregisters it.
+	 */
 	constructor(mountpoint: string, admit: (pid: number) => () => void) {
 		let dismiss = (): void => undefined;
 		let ready = (): void => undefined;
@@ -42,12 +46,15 @@ export class Repeater {
 		});
 	}
 
-	/** @returns why it has ended; undefined: it runs */
+	/** How the process exited, with its last output; undefined while it runs. */
 	get ended(): string | undefined {
 		return this.#ended;
 	}
 
-	/** Resolves when watchers have been told, or with the reason why not: then they may have been told in part. One call at a time. */
+	/**
+	 * Replays events. Calls must not overlap.
+	 * @returns undefined on success. Otherwise the reason for the failure; some events may still have been delivered.
+	 */
 	async tell(acts: readonly Act[]): Promise<string | undefined> {
 		await this.#ready;
 		if (this.#ended !== undefined) return this.#ended;
@@ -57,7 +64,10 @@ export class Repeater {
 		});
 	}
 
-	/** Resolves when it has ended, for until then it may have files of the mount open; or soon, if the kernel does not let go of it. */
+	/**
+	 * Kills the process, and waits until it has exited and so closed its files in the mount. Gives up if the kernel
+	 * holds it.
+	 */
 	async end(): Promise<void> {
 		this.#process.kill();
 		await Promise.race([this.#process.ended, delay(END_MAX_MS, undefined, {ref: false})]);

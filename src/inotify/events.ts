@@ -1,12 +1,15 @@
 /**
- * From records of what other nodes did to acts that make the kernel tell this node's watchers of it. Pure. Paths are texts in which each
- * character stands for a byte.
+ * Converts other nodes' journal records into events to replay, and coalesces them. Paths are latin1 strings with one
+ * character per byte.
  */
 import {type JournalRecord} from '../journal/format.ts';
 
 /**
- * `appear`, `vanish`, `move`: of names. `modified`: MODIFY. `closed`: OPEN, CLOSE_WRITE. `written`: OPEN, MODIFY, CLOSE_WRITE.
- * `attributes`: ATTRIB.
+ * A change to replay. `appear`, `vanish` and `move` change directory entries. The others raise these inotify events:
+ * - `modified`: MODIFY.
+ * - `closed`: OPEN, CLOSE_WRITE.
+ * - `written`: OPEN, MODIFY, CLOSE_WRITE.
+ * - `attributes`: ATTRIB.
  */
 export type Act =
 	| {readonly kind: 'appear'; readonly path: string; readonly isDirectory: boolean}
@@ -24,11 +27,12 @@ const S_IFDIR = 0o040000;
 
 const textOf = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
 
-/** The directory that the name is in; `''` for the root. */
+/** Returns the parent directory of a path; `''` for the root. */
 export const parentOf = (path: string): string => path.slice(0, Math.max(0, path.lastIndexOf('/')));
+/** Returns the last component of a path. */
 export const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1);
 
-/** The acts that stand for one record; none for an operation that has failed. */
+/** Converts a journal record into events. A failed operation has none. */
 export const actsOf = ({
 	operation,
 	errno,
@@ -77,18 +81,16 @@ export const actsOf = ({
 	}
 };
 
-/** Names come and go with these. */
+/** Whether an event creates, removes or renames a directory entry. */
 export const isOfName = ({kind}: Act): boolean => kind === 'appear' || kind === 'vanish' || kind === 'move';
 
+/** Returns the paths that an event affects: two for a rename, otherwise one. */
 export const namesOf = (act: Act): readonly string[] =>
 	act.kind === 'move' ? [act.path, act.to] : [act.path];
 
-/**
- * Leaves out what says nothing new: whoever is told of a file looks at what is in it then. All others stay, in their order.
- * @param acts in their order
- */
+/** Drops repeated events for the same file, since a watcher reads the current content anyway. Preserves the order. */
 const withoutRepetitions = (acts: readonly Act[]): readonly Act[] => {
-	/** By path, what the file has had since it got its name. */
+	/** By path: the kinds of events seen since the file got that name. */
 	const since = new Map<string, Set<Act['kind']>>();
 	return acts.filter(act => {
 		if (isOfName(act)) {
@@ -102,16 +104,21 @@ const withoutRepetitions = (acts: readonly Act[]): readonly Act[] => {
 };
 
 interface End {
-	/** Something had the name before. */
+	/** Whether the name existed before the batch. */
 	readonly wasThere: boolean;
 	readonly last: Act;
-	/** The rename that took the name away. */
+	/** The rename that moved the file away from this name. */
 	readonly by?: Act;
-	/** The removal or replacement of the file that had the name before. Only this act tells a watcher of that file of its end. */
+	/**
+	 * The removal or replacement of the file that had the name before. A watcher of that file learns of its end only
+	 * from this event.
+	 */
 	readonly former?: Act | undefined;
 }
 
-/** The outcome for each name. A name that came and went is left out. A name that several files had counts for the last one. */
+/**
+ * Reduces events to the net effect on each name. Transient names are omitted, and a reused name reports its last file.
+ */
 const ends = (acts: readonly Act[]): readonly Act[] => {
 	const names = new Map<string, End>();
 	const end = (name: string, next: End): void => {
@@ -119,7 +126,7 @@ const ends = (acts: readonly Act[]): readonly Act[] => {
 		const {last, by} = next;
 		const wasThere = known?.wasThere ?? next.wasThere;
 		const isEnd = wasThere && by === undefined && (last.kind === 'vanish' || last.kind === 'move');
-		// In the order of what happened to them last.
+		// Reinsert, to order the names by their last event.
 		names.delete(name);
 		names.set(name, {...next, wasThere, former: known?.former ?? (isEnd ? last : undefined)});
 	};
@@ -142,7 +149,7 @@ const ends = (acts: readonly Act[]): readonly Act[] => {
 		const {kind, path} = last;
 		const isNewFile = kind === 'appear' && !last.isDirectory;
 		return [
-			// A rename ends whatever had the name.
+			// A rename already implies the removal of the file that it replaces.
 			...(former === undefined || former === last || kind === 'move' ? [] : [former]),
 			...(isTold(each) ? [last] : []),
 			...(isNewFile ? [{kind: 'written', path} as const] : []),
@@ -150,10 +157,10 @@ const ends = (acts: readonly Act[]): readonly Act[] => {
 	});
 };
 
-/** So many are told one by one, as they were done. */
+/** Up to this many events are replayed individually. */
 const FEW = 256;
 
-/** The acts that watchers are told of, in that order. @param acts as they were done */
+/** Coalesces a chronological batch: drops repetitions, and reduces a large batch to its net effect. */
 export const toldOf = (acts: readonly Act[]): readonly Act[] => {
 	const all = withoutRepetitions(acts);
 	return all.length <= FEW ? all : ends(all);

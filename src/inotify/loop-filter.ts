@@ -1,6 +1,6 @@
 /**
- * Tells apart what is news to this node's programs from what they have written themselves a moment ago. A program that writes a file when
- * it is told of a change runs on other nodes, too. Each would tell the other that the same content was written again, for ever.
+ * Suppresses events for content that this node's clients have just written themselves. A program that rewrites a file
+ * whenever it changes may run on several nodes, and the instances would otherwise trigger each other indefinitely.
  */
 import {createHash} from 'node:crypto';
 import {type FileState, type JournalRecord} from '../journal/format.ts';
@@ -9,13 +9,19 @@ import {type Act, actsOf, isOfName, namesOf} from './events.ts';
 
 /** A write this soon after an event for the same file may be a reaction to that event. */
 const SOON_MS = 10_000;
-/** Larger files are always news. */
+/** Events for larger files are never suppressed. */
 const CONTENT_MAX_BYTES = 1 << 20;
-/** In place of a content: this node's programs have written one, and another node has replaced it before anybody could look. */
+/**
+ * A placeholder fingerprint: a local client wrote the file, but another node replaced the content before it could be
+ * read.
+ */
 const OVERWRITTEN = '';
-/** So often in a row the same content is told where that happens. Programs of two nodes that answer at the same moment would never end. */
+/**
+ * In that case the same content is reported at most this many times in a row. Otherwise simultaneous writers on two
+ * nodes would loop.
+ */
 const TOLD_MAX = 2;
-/** Files at a time; others are news. */
+/** The most files tracked at a time. Events for other files are not suppressed. */
 const FILES_MAX = 1024;
 
 const isSame = (a: FileState | null, b: FileState | null): boolean =>
@@ -25,7 +31,7 @@ const isSame = (a: FileState | null, b: FileState | null): boolean =>
 
 const WRITING: ReadonlySet<Act['kind']> = new Set(['modified', 'closed', 'written']);
 
-/** The paths whose content the act has changed, and whether it has left one there. */
+/** Returns the paths whose content an event changes, and whether each still exists afterwards. */
 const contentsOf = (act: Act): readonly (readonly [path: string, isThere: boolean])[] => {
 	const left = [act.path, false] as const;
 	if (act.kind === 'move') return [left, [act.to, true]];
@@ -37,31 +43,35 @@ const keepFew = (map: Map<string, unknown>): void => {
 	if (map.size > FILES_MAX) map.delete(map.keys().next().value!);
 };
 
+/** Breaks feedback loops between watchers on different nodes. */
 export class Reactions {
 	readonly #files: () => JournalFiles | undefined;
 	readonly #isWatched: (path: string) => boolean;
-	/** By path: when this node's programs were last told of a content. */
+	/** By path: when a content change was last reported to local watchers. */
 	readonly #toldMs = new Map<string, number>();
-	/** By path: what this node's programs know to be there, only where they have written after they were told. */
+	/**
+	 * By path: the fingerprint of the content that local clients know. Tracked only for files written in reaction to an
+	 * event.
+	 */
 	readonly #known = new Map<string, string>();
-	/** By path: the content that was told last, and how often in a row, while it was OVERWRITTEN. */
+	/** By path: the last content reported while the fingerprint was OVERWRITTEN, and how many times in a row. */
 	readonly #again = new Map<
 		string,
 		{readonly content: string | undefined; readonly times: number; readonly atMs: number}
 	>();
 	/**
-	 * By path: the acts by which an equal file has replaced another one, which was no news. A watcher of the file still watches the former
-	 * inode, and would miss all further changes.
+	 * By path: suppressed events that replaced a file with an identical one. A watcher of that file is still attached to
+	 * the old inode, and would miss all further changes.
 	 */
 	readonly #replaced = new Map<string, readonly Act[]>();
 
-	/** @param isWatched whether somebody is told what happens to the name */
+	/** @param isWatched Whether a path has a watcher. */
 	constructor(files: () => JournalFiles | undefined, isWatched: (path: string) => boolean) {
 		this.#files = files;
 		this.#isWatched = isWatched;
 	}
 
-	/** Takes the changes by this node's programs. Never rejects. */
+	/** Records the changes made by this node's clients. Never rejects. */
 	async wrote(records: readonly JournalRecord[], nowMs: number): Promise<void> {
 		const written = new Map(
 			records.flatMap(record =>
@@ -72,7 +82,7 @@ export class Reactions {
 		);
 		for (const [path, after] of written) {
 			const isReaction = nowMs - (this.#toldMs.get(path) ?? -Infinity) <= SOON_MS;
-			// If another node has written since, this is not what they know.
+			// If another node has written since, the current content is not what the local client wrote.
 			const known = isReaction && after !== null ? await this.#look(path, after) : undefined;
 			if (known !== undefined) this.#known.set(path, known);
 			else if (isReaction && after !== null) this.#known.set(path, OVERWRITTEN);
@@ -82,8 +92,9 @@ export class Reactions {
 	}
 
 	/**
-	 * Takes away what is no news. With news of a file comes what was taken away before and would keep somebody from hearing it. Never rejects.
-	 * @param acts of other nodes, in their order, which this node's programs are told then
+	 * Removes events for content that local clients already know. A real change is preceded by any suppressed
+	 * replacement of the file, so that its watcher reattaches. Never rejects.
+	 * @param events Other nodes' events in order. The result is assumed to be delivered.
 	 */
 	async newsAmong(acts: readonly Act[], nowMs: number): Promise<readonly Act[]> {
 		const old = new Set<string>();
@@ -103,7 +114,8 @@ export class Reactions {
 			else this.#known.set(path, now);
 		}
 		const equal = [...old];
-		// With a new file that has taken the place of an equal one goes what is told of its former name, unless somebody knows that name.
+		// If an identical file was renamed into place, also suppress the events for its temporary name, unless watchers
+		// know that name.
 		const made = new Set(acts.flatMap(({kind, path}) => (kind === 'appear' ? [path] : [])));
 		for (const act of acts)
 			if (act.kind === 'move' && old.has(act.to) && (made.has(act.path) || !this.#isWatched(act.path)))
@@ -117,7 +129,7 @@ export class Reactions {
 			.filter(act => !old.has(act.path))
 			.flatMap(act => {
 				const replaced = this.#replaced.get(act.path) ?? [];
-				// A rename ends whatever had the new name.
+				// A rename already implies the removal of the file that it replaces.
 				for (const name of namesOf(act)) this.#replaced.delete(name);
 				return [...replaced, act];
 			});
@@ -132,12 +144,16 @@ export class Reactions {
 		return times > TOLD_MAX;
 	}
 
-	/** These were not told after all. */
+	/** Forgets the known content for events that were not delivered after all. */
 	untold(acts: readonly Act[]): void {
 		for (const [path] of acts.flatMap(contentsOf)) this.#known.delete(path);
 	}
 
-	/** @param expected how the file must be. @returns a text that is another one for another content, owner or mode; undefined: nobody can tell */
+	/**
+	 * Computes a fingerprint of a file's content, owner and mode.
+	 * @param expected The state that the file must still have.
+	 * @returns undefined if the file cannot be read, or changed meanwhile.
+	 */
 	async #look(path: string, expected?: FileState | null): Promise<string | undefined> {
 		const files = this.#files();
 		try {

@@ -1,17 +1,19 @@
 /**
- * Words that the process which repeats other nodes' changes (replay-process.ts) sends to the overlay before each change. It looks up a name of this
- * form in the root directory: so the word arrives in order, at the mount in which the change is repeated, and causes no event.
+ * The commands that the replay process (replay-process.ts) sends to the overlay before each event. A command is
+ * encoded as a name to look up in the root directory. It therefore arrives in order, at the same mount as the replayed
+ * operation, and raises no event.
  */
 import {crc32} from 'node:zlib';
 
 /**
- * How the overlay answers lookups from now on.
- * - `see`: truly.
- * - `fresh`: truly, after invalidating all that this node has cached.
- * - `appear`: the name is absent.
- * - `vanish`: the name leads to the removed file.
- * - `place`: truly, and the kernel must ask again.
- * - `move`: the former name leads to the file that `place` has found; the new one to the file that was replaced, or it is absent.
+ * How the overlay answers the replay process's lookups from now on.
+ * - `see`: normally.
+ * - `fresh`: normally, after invalidating all of this node's caches.
+ * - `appear`: the name does not exist.
+ * - `vanish`: the name resolves to the removed file.
+ * - `place`: normally, but the kernel must revalidate the result.
+ * - `move`: the old name resolves to the file that `place` found; the new name to the replaced file, or it does not
+ *   exist.
  */
 export const ECHO_KINDS = ['see', 'fresh', 'appear', 'vanish', 'place', 'move'] as const;
 export type EchoKind = (typeof ECHO_KINDS)[number];
@@ -19,19 +21,20 @@ export type EchoKind = (typeof ECHO_KINDS)[number];
 export interface EchoWord {
 	readonly kind: EchoKind;
 	readonly isDirectory: boolean;
-	/** `vanish`: inode number of the removed file, 16 hexadecimal digits; zeros: unknown. */
+	/** For `vanish`: the inode number of the removed file, as 16 hexadecimal digits; all zeros if unknown. */
 	readonly ino: string;
-	/** `move`: `echoNameHash` of the former name. */
+	/** For `move`: `hashDentryName` of the old name. */
 	readonly from: number;
 }
 
 export const NO_INO = '0'.repeat(16);
 const FORM = /^echo:([a-z]+):([df]):([0-9a-f]{16}):([0-9]+)$/;
 
+/** Encodes a command as the name to look up. */
 export const encodeEcho = ({kind, isDirectory, ino, from}: EchoWord): string =>
 	`echo:${kind}:${isDirectory ? 'd' : 'f'}:${ino}:${from}`;
 
-/** @returns undefined for any other name */
+/** Decodes a looked-up name. Returns undefined if it is not a command. */
 export const decodeEcho = (name: Buffer): EchoWord | undefined => {
 	const [, word, type, ino, from] = FORM.exec(name.toString('latin1')) ?? [];
 	const kind = ECHO_KINDS.find(each => each === word);
@@ -39,6 +42,9 @@ export const decodeEcho = (name: Buffer): EchoWord | undefined => {
 	return {kind, isDirectory: type === 'd', ino, from: Number(from)};
 };
 
-/** Tells the two names of a rename apart. @param directory inode number of the name's directory */
+/**
+ * Hashes a directory entry, to distinguish the two names of a rename.
+ * @param directory The inode number of the parent directory.
+ */
 export const echoNameHash = (directory: bigint, name: Uint8Array): number =>
 	crc32(name, crc32(`${directory}/`));

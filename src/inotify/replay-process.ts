@@ -1,7 +1,8 @@
 /**
- * The process that repeats other nodes' changes through the mount, so that the kernel tells this node's watchers of them. The overlay
- * knows it and changes nothing (src/overlay/stages/inotify-replay.ts). On another mount its acts would be real: it never leaves this one. It has files
- * open for the moment of an act only. (ADR-0078)
+ * The process that replays other nodes' changes on the mount, so that the kernel raises inotify events for local
+ * watchers. The overlay recognizes its PID and changes nothing (src/overlay/stages/inotify-replay.ts). On any other
+ * mount its operations would take effect, so it never crosses a mount point. It holds files open only while replaying
+ * (ADR-0078).
  */
 import {mountsBelow, readMountTable} from '../gluster/mount-point.ts';
 import {futimens, type TimeChange, utimensat} from '../posix/attributes.ts';
@@ -13,30 +14,33 @@ import {statx, STATX, STATX_BASIC_STATS, STATX_SIZE} from '../posix/statx.ts';
 import {type EchoKind, echoNameHash, encodeEcho, NO_INO} from './protocol.ts';
 import {type Act, isOfName, nameOf, namesOf, parentOf} from './events.ts';
 
-/** A task for this process. */
+/** A batch of events from hekafsd. */
 export interface EchoTask {
 	readonly acts: readonly Act[];
 }
 
-/** This process reports its number once, and then the end of each task. */
+/** The process reports its PID once, and then the completion of each batch. */
 export type EchoAnswer =
 	| {readonly kind: 'ready'; readonly pid: number}
-	/** Undefined: what could be told was told. Else the overlay does not know this process, so nothing was done. */
+	/**
+	 * `problem` is undefined on success. Otherwise the mount could not be opened, or the overlay did not recognize this
+	 * process.
+	 */
 	| {readonly kind: 'done'; readonly problem: string | undefined};
 
 const PATH_ONLY = O.PATH | O.NOFOLLOW | O.CLOEXEC;
 const DIRECTORY = PATH_ONLY | O.DIRECTORY;
 const TO_WRITE = O.WRONLY | O.NOFOLLOW | O.NONBLOCK | O.NOCTTY | O.CLOEXEC;
-/** The overlay takes this time for "unchanged". */
+/** The overlay treats this timestamp as "unchanged". */
 const ANY_TIME = {sec: 0n, nsec: 0};
 
-/** One file or directory, by its name in a directory that is open: no other name is asked for during an act. */
+/** A name relative to an open directory, so that replaying an event looks up no other name. */
 interface NameAt {
 	readonly directory: number;
 	readonly name: CString;
 }
 
-/** The mount for the time of one task. */
+/** Replays one batch of events on the mount. */
 class Echoing {
 	readonly #root: number;
 	readonly #mounts: readonly string[];
@@ -45,15 +49,18 @@ class Echoing {
 	#said = '';
 
 	/**
-	 * @param root descriptor of the mount's root: whatever is mounted there next, this one alone is meant
-	 * @param mounts paths from the root at which something else is mounted
+	 * @param root A descriptor of the mount's root, which pins this mount even if another is mounted at the same path.
+	 * @param mounts The mount points inside the mount, relative to its root.
 	 */
 	constructor(root: number, mounts: readonly string[]) {
 		this.#root = root;
 		this.#mounts = mounts;
 	}
 
-	/** Says how names are to be answered from now on. @returns false: the overlay does not listen, so nothing may be done */
+	/**
+	 * Sets how the overlay answers subsequent lookups.
+	 * @returns false if the overlay did not acknowledge; no operation may be performed then.
+	 */
 	say(kind: EchoKind, {isDirectory = false, ino = NO_INO, from = 0} = {}): boolean {
 		const word = encodeEcho({kind, isDirectory, ino, from});
 		if (word === this.#said) return true;
@@ -63,33 +70,35 @@ class Echoing {
 	}
 
 	/**
-	 * Repeats one act. An act that fails is dropped: as a rule its directory is gone, and has no watchers any more.
-	 * @returns false: the overlay does not listen
+	 * Replays one event. A failed event is dropped: usually its directory is gone, and has no watchers left.
+	 * @returns false if the overlay did not acknowledge a command.
 	 */
 	run(act: Act): boolean {
 		if (!this.say('see')) return false;
-		// With a name that goes, the kernel takes away what is mounted there.
+		// Skip mount points: removing or renaming their dentry would make the kernel detach the mount.
 		if (isOfName(act) && namesOf(act).some(name => this.#hasMount(name))) return true;
 		const at = this.#placeOf(act.path);
 		const to = act.kind === 'move' ? this.#placeOf(act.to) : undefined;
 		const isHeard = this.#repeat(act, at, to);
 		if (!isHeard || !('isDirectory' in act) || !act.isDirectory) return isHeard;
-		// The kernel may know the directory that has the name now. A lookup gives a process that works in it its path back.
+		// The kernel may have the directory that now has this name cached. A lookup restores the path for processes
+		// working in it.
 		if (!this.say('place')) return false;
 		for (const place of [at, to]) if (place !== undefined) lookAgain(place.directory, place.name);
-		// Paths may lead to other directories now.
+		// The cached paths may now refer to different directories.
 		this.leave();
 		return true;
 	}
 
-	/** Closes what it has open but the root. */
+	/** Closes all cached directories except the root. */
 	leave(): void {
 		for (const fd of this.#directories.values()) close(fd);
 		this.#directories.clear();
 	}
 
 	#repeat(act: Act, at: NameAt | undefined, to: NameAt | undefined): boolean {
-		// Of a rename between directories one may be gone: for the other the name came or went.
+		// In a rename across directories, one of them may be gone. For the other, the name then simply appears or
+		// vanishes.
 		if (at === undefined) return to === undefined || this.#appear(to, act);
 		switch (act.kind) {
 			case 'appear':
@@ -104,7 +113,7 @@ class Echoing {
 				this.#setTimes(at, ANY_TIME);
 				return true;
 			case 'modified':
-				// The kernel takes a new mtime alone for a change of the content.
+				// The kernel reports a change of only the mtime as MODIFY.
 				this.#setTimes(at, 'omit');
 				return true;
 			default:
@@ -169,28 +178,28 @@ class Echoing {
 	}
 }
 
-/** Where something else is mounted, as paths from the root. */
+/** Lists the mount points inside the mount, relative to its root. */
 const mountsIn = (mountpoint: string): readonly string[] =>
 	mountsBelow(readMountTable(), mountpoint)
 		.map(({mountPoint}) => mountPoint.toString('latin1', Buffer.byteLength(mountpoint) + 1))
 		.filter(path => path !== '');
 
-/** @returns why not all could be told */
+/** Replays a batch. Returns the reason if it could not be completed. */
 const repeatAll = (mountpoint: string, acts: readonly Act[]): string | undefined => {
 	const root = openat(AT_FDCWD, cstring(mountpoint), DIRECTORY);
-	if (root < 0) return `can't open ${mountpoint}: ${errnoName(root)}`;
+	if (root < 0) return `cannot open ${mountpoint}: ${errnoName(root)}`;
 	const echoing = new Echoing(root, mountsIn(mountpoint));
 	const isHeard = echoing.say('fresh') && acts.every(act => echoing.run(act));
 	echoing.leave();
 	close(root);
-	return isHeard ? undefined : `the overlay does not know process ${process.pid}`;
+	return isHeard ? undefined : `the overlay does not recognize replay process ${process.pid}`;
 };
 
 const send = (answer: EchoAnswer): void => {
 	process.send?.(answer);
 };
 
-// In ps; else it would be another node.
+// The name in ps, instead of "node".
 process.title = 'hekafsd-echo';
 // hekafsd is gone.
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));

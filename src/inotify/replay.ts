@@ -1,6 +1,6 @@
 /**
- * Tells programs of this node that watch files (inotify, fanotify) what other nodes have changed: another process repeats it on the mount,
- * where the overlay changes nothing. That process runs only while somebody watches. (ADR-0078)
+ * Delivers inotify and fanotify events for changes made on other nodes. A helper process replays each change on the
+ * mount, where the overlay turns it into a no-op. That process runs only while there are watchers (ADR-0078).
  */
 import {findMount} from '../gluster/mount-point.ts';
 import {type JournalRecord} from '../journal/format.ts';
@@ -11,14 +11,14 @@ import {Reactions} from './loop-filter.ts';
 import {Repeater} from './child.ts';
 import {findWatched, NOBODY, type Watched} from './watch-list.ts';
 
-// While no journal could be read, other nodes may have changed files. The present state of the directories tells which.
+// If the journals were unreadable for a while, the missed changes are inferred from the current directory contents.
 
-/** Clocks of nodes and servers differ. An event too many does no harm. */
+/** Allows for clock skew between nodes and servers. A spurious event is harmless. */
 const MARGIN_MS = 10_000;
-/** In the root; nobody sees it there. */
+/** The internal metadata directory in the root, which clients cannot see. */
 const MACHINERY = '.hekafs';
 
-/** A file that somebody watches itself, not only its directory. */
+/** A file that has a watch of its own, rather than only one on its directory. */
 interface WatchedFile {
 	/** 16 hexadecimal digits. */
 	readonly ino: string;
@@ -33,10 +33,12 @@ const vanished = (path: string, watched: WatchedFile | undefined): Act => ({
 });
 
 /**
- * @param directory path from the root
- * @param known the names in it that this node's programs may know of, with the files that are watched themselves
- * @param sinceMs ms since 1970
- * @returns one act for each name that has come or gone, and for each file that was changed. Rejects when the directory can't be read
+ * Infers the events that watchers of a directory have missed.
+ * @param directory The path from the root.
+ * @param known The names that local clients may know, mapped to the file if it has its own watch.
+ * @param sinceMs The start of the gap, in ms since the Unix epoch.
+ * @returns Events for each name that appeared or vanished, and for each changed file.
+ * @throws If the directory cannot be read.
  */
 export const missedIn = async (
 	files: Pick<JournalFiles, 'entries'>,
@@ -54,7 +56,7 @@ export const missedIn = async (
 		there.add(name);
 		if (path === MACHINERY || changedMs < sinceMs - MARGIN_MS) return [];
 		const watched = known.get(name);
-		// A watcher of the former file would hear nothing of this one.
+		// A watch on the old inode would receive no events for the new one.
 		const isReplaced = watched !== undefined && watched.ino !== ino;
 		const appeared: readonly Act[] =
 			known.has(name) && !isReplaced ? [] : [{kind: 'appear', path, isDirectory}];
@@ -68,22 +70,28 @@ export const missedIn = async (
 	return [...gone.map(([name, watched]) => vanished(pathOf(name), watched)), ...acts];
 };
 
-/** While somebody watches, others' journals are looked at so often. A storm of changes takes a quarter of the time at most. */
+/**
+ * How often other nodes' journals are polled while there are watchers. A storm of changes takes at most a quarter of
+ * the time.
+ */
 const TELLING = {everyMs: 100, share: 4, restMaxMs: 1000};
 const NOBODY_WATCHING = {...TELLING, everyMs: 1000};
-/** How often it is looked who watches: /proc has an entry for each open file of the machine. */
+/** How often /proc is scanned for watchers. A scan is expensive, since it visits every open file on the machine. */
 const LOOKING = {everyMs: 750, share: 100, restMaxMs: 10_000};
-/** The same while there are changes that may concern somebody who has begun to watch since. */
+/** The scan schedule while pending events may concern a watcher that was added since the last scan. */
 const LOOKING_SOON = {everyMs: 100, share: 20, restMaxMs: 5000};
-/** So long after it was told of a new directory somebody who watches the tree has to watch that, too, before he misses what is in it. */
+/** How long events inside a new directory are buffered, so that a recursive watcher can add its watch. */
 const NEW_DIRECTORY_MS = 1000;
-/** Scripts that wait for one change after the other begin to watch anew each time. */
+/**
+ * How long the replay process outlives the last watcher. Scripts that wait for one change at a time add a new watch
+ * each time.
+ */
 const LINGER_MS = 5000;
-/** A process that was ended is not started again before. */
+/** The delay before a replay process that died is restarted. */
 const AGAIN_MS = 1000;
 /**
- * The journals record at once that a file was made or emptied, and record its writes when it is closed. A file without a record of writes
- * for this long counts as closed.
+ * The journal records the creation or truncation of a file immediately, but its writes only on close. A file without a
+ * write record for this long is considered closed.
  */
 const CLOSED_MS = 2000;
 
@@ -93,38 +101,44 @@ export interface KnownFile {
 	readonly isDirectory: boolean;
 }
 
-/** What the echo needs of the overlay. */
+/** The part of the overlay that inotify replay uses. */
 export interface EchoOverlay {
 	/** Without symbolic links. */
 	readonly mountpoint: string;
 	/** The device number of the mount, as /proc/PID/fdinfo shows it for inotify. */
 	readonly device: number;
-	/** The path of an inode that the kernel knows, from the root; null when it has no name. */
+	/** Returns an inode's path from the root; null if it has no name. */
 	pathOf(nodeid: number): Uint8Array | null;
-	/** The file that an inode of the kernel stands for. */
+	/** Returns the backing file of an inode. */
 	fileOf(nodeid: number): KnownFile;
-	/** The names in a directory that the kernel knows, or has known. */
+	/** Lists the names in a directory that the kernel knows or has known. */
 	namesIn(nodeid: number): readonly Uint8Array[];
-	/** For how many ms nobody has asked this filesystem anything, or waited for an answer. Each call looks, and only then is it seen that somebody has. */
+	/**
+	 * The time since the last request arrived or was in flight. Activity is sampled, so it is noticed only when this is
+	 * read.
+	 */
 	readonly idleForMs: number;
 	/**
-	 * Treats mutations by this process as echoes of other nodes' changes: they raise events and change nothing.
-	 * @returns a function to call when the process has ended
+	 * Treats this process's mutations as replays, which raise events but change nothing.
+	 * @returns A function to call when the process has exited.
 	 */
 	admitEcho(pid: number): () => void;
 }
 
 export interface EchoOptions {
-	/** Undefined while it is not mounted. */
+	/** Returns undefined while the overlay is not mounted. */
 	readonly overlay: () => EchoOverlay | undefined;
 	/**
-	 * Reads what other nodes have written to their journals since, which comes to `learn`. Never rejects.
-	 * @returns false until the journals were read to their end once: so long nothing comes to `learn`
+	 * Reads the new records in other nodes' journals, which are passed to `addRemoteRecords`. Never rejects.
+	 * @returns false until the journals have been read to their end once; no records are passed on before that.
 	 */
 	readonly listen: () => Promise<boolean>;
-	/** Through which the tree can be read; undefined while it can't. */
+	/** Returns read access to the tree; undefined while it is unavailable. */
 	readonly files: () => JournalFiles | undefined;
-	/** How long the kernel relies on what it was told: so long somebody can begin to watch a file without a question to the overlay. */
+	/**
+	 * The kernel's cache timeout. For this long after a request, a client can add a watch without the overlay seeing a
+	 * request.
+	 */
 	readonly keptMs: number;
 	readonly log: (text: string) => void;
 }
@@ -136,28 +150,29 @@ interface PendingAct {
 
 const textOf = (path: Uint8Array): string => Buffer.from(path).toString('latin1');
 
+/** Finds the local watchers, and replays the remote changes that concern them. */
 export class Echo {
 	readonly #o: EchoOptions;
 	readonly #reactions: Reactions;
 	#waiting: PendingAct[] = [];
-	/** Files that were made or emptied, and since when; by path, the oldest first. */
+	/** By path, oldest first: when a file was created or truncated, until its write is recorded. */
 	readonly #unclosed = new Map<string, number>();
-	/** Directories that somebody was told of, and when; by path. */
+	/** By path: when a new directory was reported. */
 	readonly #new = new Map<string, number>();
-	/** Since when changes are missing; undefined: none is. */
+	/** The start of a gap in the journal records; undefined if there is none. */
 	#missingSinceMs: number | undefined;
 	#watched: Watched = NOBODY;
-	/** The paths of what is watched, with the node numbers. */
+	/** The node IDs of the watched inodes, by path. */
 	#paths: ReadonlyMap<string, number> = new Map();
-	/** When the last look at the watchers began, and how long it took. */
+	/** When the last scan for watchers began, and how long it took. */
 	#lookedMs = -Infinity;
 	#lookTookMs = 0;
-	/** When somebody last used the filesystem. */
+	/** When the filesystem was last used. */
 	#usedMs = -Infinity;
 	#watchedUntilMs = -Infinity;
 	#repeater: Repeater | undefined;
 	#startDueMs = -Infinity;
-	/** The last task was not done: it is tried once more. */
+	/** Whether the previous batch failed and is being retried, which happens only once. */
 	#isSecondTry = false;
 	#end: (() => void) | undefined;
 
@@ -167,8 +182,10 @@ export class Echo {
 	}
 
 	/**
-	 * @param missingSinceMs since when nobody has told what others have changed, ms since 1970; undefined: nobody was told before
-	 * @param former settles when the process of an earlier hekafsd has ended: the overlay listens to one at a time
+	 * Starts the background loop.
+	 * @param missingSinceMs After a handover, the time since which no events were delivered, in ms since the Unix epoch.
+	 * @param previousExited Resolves when the previous daemon's replay process has exited. The overlay accepts only one
+	 *   at a time.
 	 */
 	start(missingSinceMs?: number, former?: Promise<void>): void {
 		this.#missingSinceMs = missingSinceMs;
@@ -181,7 +198,7 @@ export class Echo {
 		);
 	}
 
-	/** Before the overlay goes, which the other process may be in. */
+	/** Stops the loop and the replay process. Call this before unmounting, since that process may have files open. */
 	async stop(): Promise<void> {
 		this.#end?.();
 		this.#end = undefined;
@@ -189,7 +206,7 @@ export class Echo {
 		this.#repeater = undefined;
 	}
 
-	/** Takes the changes by users of other nodes. */
+	/** Queues the events for changes made on other nodes. */
 	learn(records: readonly JournalRecord[]): void {
 		if (this.#end === undefined) return;
 		const sinceMs = performance.now();
@@ -200,12 +217,15 @@ export class Echo {
 		}
 	}
 
-	/** Takes the changes by this node's users. */
+	/** Passes local changes to the feedback loop filter. */
 	learnOwn(records: readonly JournalRecord[]): void {
 		void this.#reactions.wrote(records, performance.now());
 	}
 
-	/** There is no record of what other nodes have changed since that time. @param sinceMs ms since 1970 */
+	/**
+	 * Reports a gap in the remote records, so that the watched directories are rescanned.
+	 * @param sinceMs The start of the gap, in ms since the Unix epoch.
+	 */
 	missed(sinceMs: number): void {
 		if (this.isWatched) this.#missingSinceMs = Math.min(sinceMs, this.#missingSinceMs ?? Infinity);
 	}
@@ -226,10 +246,10 @@ export class Echo {
 
 	/** Whether a program on this node watches a file of the mount. */
 	get isWatched(): boolean {
-		return this.#watched.everything || this.#watched.nodes.size > 0;
+		return this.#watched.everything || this.#watched.nodeids.size > 0;
 	}
 
-	/** Whether somebody may watch who did not when it was looked last. */
+	/** Whether a watch may have been added since the last scan. */
 	get #mayBeMore(): boolean {
 		return this.#usedMs + this.#o.keptMs >= this.#lookedMs;
 	}
@@ -243,11 +263,11 @@ export class Echo {
 	async #look(overlay: EchoOverlay): Promise<void> {
 		this.#lookedMs = performance.now();
 		const {device, mountpoint} = overlay;
-		// Changes are repeated there: who watches another mount of the same files is not told.
+		// Events are replayed on this mount only, so watchers of another mount of the same files get none.
 		const mountId = findMount(mountpoint)?.id ?? -1;
 		this.#watched = await findWatched({device, mountId});
 		this.#paths = new Map(
-			[...this.#watched.nodes].flatMap(nodeid => {
+			[...this.#watched.nodeids].flatMap(nodeid => {
 				const path = overlay.pathOf(nodeid);
 				return path === null ? [] : [[textOf(path), nodeid]];
 			}),
@@ -256,7 +276,7 @@ export class Echo {
 		this.#lookTookMs = nowMs - this.#lookedMs;
 		if (this.isWatched) {
 			this.#watchedUntilMs = nowMs;
-			// Before there is something to tell: its start takes longer than all else.
+			// Start the process ahead of time, because its startup would dominate the latency of the first event.
 			this.#started(overlay);
 		} else if (nowMs > this.#watchedUntilMs + LINGER_MS) {
 			const repeater = this.#repeater;
@@ -265,12 +285,12 @@ export class Echo {
 		}
 	}
 
-	/** Undefined: it can't be started now. */
+	/** Returns the replay process, starting it if necessary; undefined after `stop` or during the restart delay. */
 	#started(overlay: EchoOverlay): Repeater | undefined {
 		if (this.#end === undefined) return undefined;
 		const ended = this.#repeater?.ended;
 		if (ended !== undefined) {
-			this.#o.log(`who watches files is told late of other nodes' changes: ${ended}`);
+			this.#o.log(`inotify events for remote changes are delayed: replay process: ${ended}`);
 			this.#repeater = undefined;
 			this.#startDueMs = performance.now() + AGAIN_MS;
 		}
@@ -279,14 +299,14 @@ export class Echo {
 		return this.#repeater;
 	}
 
-	/** Reports each file that may have changed as changed, once. */
+	/** Queues events for each watched file that may have changed during a gap. */
 	async #findMissed(overlay: EchoOverlay, missingSinceMs: number): Promise<void> {
 		const files = this.#o.files();
 		if (files === undefined) return;
 		const paths = [...this.#paths.keys()];
 		const sinceMs = performance.now();
-		// Not told before all directories were listed: the next turn begins anew.
-		let missed: readonly Act[] = [];
+		// Queue nothing until all directories are listed; after a retryable error the next tick starts over.
+		let inferred: readonly Act[] = [];
 		for (const directory of new Set([...paths, ...paths.filter(path => path !== '').map(parentOf)])) {
 			const nodeid = this.#paths.get(directory);
 			const names = nodeid === undefined ? [] : overlay.namesIn(nodeid).map(textOf);
@@ -296,17 +316,21 @@ export class Echo {
 				...watched.map(path => [nameOf(path), overlay.fileOf(this.#paths.get(path)!)] as const),
 			]);
 			try {
-				missed = [...missed, ...(await missedIn(files, directory, known, missingSinceMs))];
+				inferred = [...inferred, ...(await missedIn(files, directory, known, missingSinceMs))];
 			} catch (error) {
-				// The mount says itself that it is lost. A directory that fails by itself, as in split brain, must not hold up all others.
+				// Retry if the whole mount is unavailable. A single failing directory, as in split brain, must not block the
+				// others.
 				if (isNotNow(error)) return;
 			}
 		}
-		this.#waiting = [...this.#waiting, ...missed.map(act => ({act, sinceMs}))];
+		this.#waiting = [...this.#waiting, ...inferred.map(act => ({act, sinceMs}))];
 		this.#missingSinceMs = undefined;
 	}
 
-	/** Takes the acts that concern a known watcher. The others wait for the next search for watchers. */
+	/**
+	 * Removes and returns the events that concern a known watcher. Those that may concern a new watcher wait for the
+	 * next scan.
+	 */
 	#takeConcerning(nowMs: number): readonly Act[] {
 		for (const [path, sinceMs] of this.#unclosed) {
 			if (sinceMs > nowMs - CLOSED_MS) break;
@@ -322,7 +346,7 @@ export class Echo {
 			if (this.#concerns(act)) {
 				taken.push(act);
 				if ('isDirectory' in act && act.isDirectory) this.#new.set(namesOf(act).at(-1)!, nowMs);
-				// Earlier acts on the old name would be told after the file has left it.
+				// Drop deferred events for the old name, which would otherwise be delivered after the rename.
 				if (act.kind === 'move') left = left.filter(({act: before}) => before.path !== act.path);
 			} else if ((this.#mayBeMore && sinceMs >= this.#lookedMs) || this.#isInNew(act)) left.push(waiting);
 			else this.#reactions.untold([act]);
@@ -331,7 +355,7 @@ export class Echo {
 		return taken;
 	}
 
-	/** Whether it happened below a new directory: those in between were not told yet. */
+	/** Whether an event is below a newly reported directory, whose subdirectories may not be watched yet. */
 	#isInNew(act: Act): boolean {
 		if (this.#new.size === 0) return false;
 		return namesOf(act).some(name => {
@@ -345,7 +369,7 @@ export class Echo {
 		return namesOf(act).some(name => this.isWatchedAt(name));
 	}
 
-	/** Whether somebody is told what happens to the name. */
+	/** Whether a path or its parent directory is watched. */
 	isWatchedAt(path: string): boolean {
 		return this.#watched.everything || this.#paths.has(path) || this.#paths.has(parentOf(path));
 	}
@@ -356,7 +380,7 @@ export class Echo {
 		const isToRepeat = repeater === undefined || (problem !== undefined && !this.#isSecondTry);
 		this.#isSecondTry = isToRepeat && problem !== undefined;
 		if (!isToRepeat) return;
-		// Told twice is better than never.
+		// Duplicate events are better than lost ones.
 		this.#reactions.untold(acts);
 		const sinceMs = performance.now();
 		this.#waiting.unshift(...acts.map(act => ({act, sinceMs})));

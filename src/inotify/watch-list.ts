@@ -5,19 +5,19 @@ import {AT_FDCWD, cstring} from '../posix/libc.ts';
 import {readlinkat} from '../posix/names.ts';
 
 export interface Watched {
-	/** Node numbers of the mount's files and directories. */
-	readonly nodes: ReadonlySet<number>;
-	/** Somebody watches all of it (fanotify). */
+	/** The FUSE node IDs of the watched files and directories. */
+	readonly nodeids: ReadonlySet<number>;
+	/** Whether the whole mount is watched (fanotify). */
 	readonly everything: boolean;
 }
 
-export const NOBODY: Watched = {nodes: new Set(), everything: false};
+export const NOBODY: Watched = {nodeids: new Set(), everything: false};
 
-/** A mount as the kernel writes of it. */
+/** Identifies a mount as fdinfo does. */
 export interface WatchedMount {
 	/** The minor device number; the major one is 0. */
 	readonly device: number;
-	/** Of the mount point in this process's mount namespace. */
+	/** The mount ID in this process's mount namespace. */
 	readonly mountId: number;
 }
 
@@ -26,7 +26,7 @@ const hexOf = (line: string, field: string): number | undefined => {
 	return digits === undefined ? undefined : Number.parseInt(digits, 16);
 };
 
-/** A handle of FUSE begins with the node number: its upper half, then the lower one, each in the order of this machine's bytes. */
+/** A FUSE file handle starts with the node ID: the upper half, then the lower half, each in host byte order. */
 const nodeOf = (line: string): number | undefined => {
 	const [, digits] = /\bf_handle:([0-9a-f]{16})/.exec(line) ?? [];
 	if (digits === undefined) return undefined;
@@ -34,9 +34,12 @@ const nodeOf = (line: string): number | undefined => {
 	return bytes.readUInt32LE(0) * 2 ** 32 + bytes.readUInt32LE(4);
 };
 
-/** The descriptor's watches on the mount. Pure. @param fdinfo the text of /proc/PID/fdinfo/FD */
+/**
+ * Extracts one descriptor's watches on a mount.
+ * @param fdinfo The content of /proc/PID/fdinfo/FD.
+ */
 export const watchedIn = (fdinfo: string, {device, mountId}: WatchedMount): Watched => {
-	const nodes = new Set<number>();
+	const nodeids = new Set<number>();
 	let everything = false;
 	for (const line of fdinfo.split('\n')) {
 		if (!/^(inotify|fanotify) /.test(line)) continue;
@@ -44,15 +47,15 @@ export const watchedIn = (fdinfo: string, {device, mountId}: WatchedMount): Watc
 		if (hexOf(line, 'sdev') !== device) continue;
 		const node = nodeOf(line);
 		if (node === undefined) everything = true;
-		else nodes.add(node);
+		else nodeids.add(node);
 	}
-	return {nodes, everything};
+	return {nodeids, everything};
 };
 
 const WATCHER = /^anon_inode:(inotify|\[fanotify\])/;
 const target = Buffer.alloc(64);
 
-/** The watches of one process, which may end meanwhile. */
+/** Lists the watches of one process; none if it exits meanwhile. */
 const watchedBy = (pid: string, mount: WatchedMount): readonly Watched[] => {
 	const directory = openat(AT_FDCWD, cstring(`/proc/${pid}/fd`), O.RDONLY | O.DIRECTORY | O.CLOEXEC);
 	if (directory < 0) return [];
@@ -69,10 +72,10 @@ const watchedBy = (pid: string, mount: WatchedMount): readonly Watched[] => {
 	}
 };
 
-/** Other work goes on after so long. */
+/** The scan yields to the event loop after this long. */
 const SLICE_MS = 2;
 
-/** Looks at all processes that this one can see. Never rejects. */
+/** Scans all visible processes for watches on a mount. Never rejects. */
 export const findWatched = async (mount: WatchedMount): Promise<Watched> => {
 	const found: Watched[] = [];
 	let sliceMs = performance.now();
@@ -84,7 +87,7 @@ export const findWatched = async (mount: WatchedMount): Promise<Watched> => {
 		sliceMs = performance.now();
 	}
 	return {
-		nodes: new Set(found.flatMap(({nodes}) => [...nodes])),
+		nodeids: new Set(found.flatMap(({nodeids}) => [...nodeids])),
 		everything: found.some(({everything}) => everything),
 	};
 };

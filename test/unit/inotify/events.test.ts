@@ -1,4 +1,4 @@
-/** What watchers are told of other nodes' records. */
+/** Tests the conversion of journal records into events, and their coalescing. */
 import test from 'ava';
 import {type Act, actsOf, nameOf, parentOf, toldOf} from '../../../src/inotify/events.ts';
 import {type JournalRecord} from '../../../src/journal/format.ts';
@@ -7,11 +7,11 @@ import {recordOf, stateOf} from '../../support/memory-journal.ts';
 const acts = (operation: JournalRecord['operation'], path: string, over: Partial<JournalRecord> = {}) =>
 	actsOf(recordOf(1, {operation, path: Buffer.from(path), ...over}));
 const to = (path: string) => ({to: Buffer.from(path)});
-/** `kind path`, and `> to`. */
+/** Formats events as `kind path` or `move path > to`. */
 const shown = (all: readonly Act[]): string[] =>
 	all.map(act => `${act.kind} ${act.path}${act.kind === 'move' ? ` > ${act.to}` : ''}`);
 
-test('each operation is told as it is at home', t => {
+test('maps each operation to the events that it raises locally', t => {
 	const directory = stateOf({mode: 0o040755});
 	t.deepEqual(shown(acts('create', 'a')), ['appear a', 'closed a']);
 	t.deepEqual(acts('mkdir', 'd'), [{kind: 'appear', path: 'd', isDirectory: true}]);
@@ -36,7 +36,7 @@ test('each operation is told as it is at home', t => {
 	t.deepEqual(actsOf(recordOf(1, {path: null})), []);
 });
 
-test('the parts of a path', t => {
+test('splits a path into parent and base name', t => {
 	t.deepEqual(['a', 'a/b', 'a/b/c'].map(parentOf), ['', 'a', 'a/b']);
 	t.deepEqual(['a', 'a/b', 'a/b/c'].map(nameOf), ['a', 'b', 'c']);
 });
@@ -51,7 +51,7 @@ const move = (path: string, target: string): Act => ({
 	isDirectory: false,
 });
 
-test('few changes are told as they were done, but nothing twice of one file', t => {
+test('preserves a small batch, except for repeated events on one file', t => {
 	t.deepEqual(
 		shown(toldOf([written('a'), written('b'), written('a'), vanish('a'), appear('a'), written('a')])),
 		['written a', 'written b', 'vanish a', 'appear a', 'written a'],
@@ -66,28 +66,28 @@ test('few changes are told as they were done, but nothing twice of one file', t 
 	]);
 });
 
-test('of many changes what has come of them is told', t => {
+test('reduces a large batch to its net effect', t => {
 	const names = Array.from({length: 300}, (_, n) => `t${n}`);
 	const replacing = names.flatMap(name => [appear(name), written(name), move(name, 'f')]);
-	t.deepEqual(shown(toldOf(replacing)), ['move t299 > f'], 'the last file that took the name');
+	t.deepEqual(shown(toldOf(replacing)), ['move t299 > f'], 'the last file that had the name');
 	t.deepEqual(shown(toldOf([...replacing, written('f')])), ['move t299 > f']);
 	t.deepEqual(shown(toldOf([vanish('old'), ...replacing])), ['vanish old', 'move t299 > f']);
 	t.deepEqual(
 		toldOf(names.flatMap(name => [appear(name), written(name), vanish(name)])),
 		[],
-		'what came and went is not told',
+		'transient files are omitted',
 	);
 	const made = toldOf(names.flatMap(name => [appear(name), written(name)]));
-	t.is(made.length, 600, 'but everything that is there at the end');
+	t.is(made.length, 600, 'every remaining file is reported');
 	t.deepEqual(shown(made.slice(0, 2)), ['appear t0', 'written t0']);
-	// Names that were there and went to others are told as gone, once.
+	// Existing names that were renamed away are reported as removed, once.
 	t.deepEqual(shown(toldOf([...names.map(name => move(name, 'f'))])), [
 		...names.slice(0, -1).map(name => `vanish ${name}`),
 		'move t299 > f',
 	]);
 });
 
-test('of many changes the end of a file that was there is told, too, for who watches the file itself', t => {
+test('a large batch still reports the removal of a replaced file to its watcher', t => {
 	const others = Array.from({length: 300}, (_, n) => written(`t${n}`));
 	const removed: Act = {kind: 'vanish', path: 'f', isDirectory: false, ino: '00000000000000ff'};
 	const toldOfF = (...acts: readonly Act[]): readonly Act[] =>
@@ -95,13 +95,13 @@ test('of many changes the end of a file that was there is told, too, for who wat
 	const anew = [appear('f'), written('f')];
 	t.deepEqual(toldOfF(removed, ...anew), [removed, ...anew]);
 	t.deepEqual(toldOfF(written('f'), removed, ...anew, vanish('f'), ...anew), [removed, ...anew]);
-	t.deepEqual(toldOfF(...anew, vanish('f'), ...anew), anew, 'nobody can watch one that came and went');
+	t.deepEqual(toldOfF(...anew, vanish('f'), ...anew), anew, 'a transient file can have no watcher');
 	t.deepEqual(toldOfF(removed, ...anew, vanish('f')), [removed, vanish('f')]);
 	t.deepEqual(toldOfF(move('x', 'f'), vanish('f')).slice(1), [move('x', 'f'), vanish('f')]);
 	t.deepEqual(toldOfF(removed, ...anew, move('f', 'g')), [removed, move('f', 'g')]);
 	t.deepEqual(
 		toldOfF(removed, appear('x'), move('x', 'f')),
 		[move('x', 'f')],
-		'a rename ends what it replaces',
+		'a rename implies the removal of the file it replaces',
 	);
 });

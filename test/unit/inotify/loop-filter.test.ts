@@ -1,4 +1,6 @@
-/** Programs on several nodes that write when they are told must not go on for ever; whatever is another content is told. */
+/**
+ * Tests that watchers which rewrite a file on several nodes do not loop, and that real changes are still delivered.
+ */
 import test from 'ava';
 import {type Act, parentOf} from '../../../src/inotify/events.ts';
 import {Reactions} from '../../../src/inotify/loop-filter.ts';
@@ -10,7 +12,7 @@ const WRITTEN: readonly Act[] = [{kind: 'written', path: PATH}];
 const setUp = () => {
 	const files = new MemoryJournal();
 	let nsec = 0;
-	/** Somebody writes. @returns the record of it */
+	/** Writes the file, and returns the journal record. */
 	const write = (content: string) => {
 		const after = stateOf({mtimeNsec: ++nsec, size: content.length});
 		files.files.set(PATH, Buffer.from(content));
@@ -19,48 +21,48 @@ const setUp = () => {
 	};
 	const watched = new Set([PATH, 'd']);
 	const isWatched = (path: string): boolean => watched.has(path) || watched.has(parentOf(path));
-	return {files, write, watched, reactions: new Reactions(() => files, isWatched)};
+	return {files, write, watched, filter: new Reactions(() => files, isWatched)};
 };
 
-test('what a program has written itself after it was told is no news, another content is', async t => {
-	const {write, reactions} = setUp();
+test('suppresses content that a local watcher has just written, and delivers other content', async t => {
+	const {write, filter} = setUp();
 	write('a');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 0), WRITTEN);
-	await reactions.wrote([write('A')], 500);
-	write('A');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 1000), [], 'its twin writes the same');
-	write('b');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 2000), WRITTEN);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 0), WRITTEN);
+	await filter.wrote([write('A')], 500);
 	write('A');
 	t.deepEqual(
-		await reactions.newsAmong(WRITTEN, 3000),
-		WRITTEN,
-		'what it has written was replaced meanwhile',
+		await filter.newsAmong(WRITTEN, 1000),
+		[],
+		'the same program on another node writes the same content',
 	);
+	write('b');
+	t.deepEqual(await filter.newsAmong(WRITTEN, 2000), WRITTEN);
+	write('A');
+	t.deepEqual(await filter.newsAmong(WRITTEN, 3000), WRITTEN, 'the local content was replaced meanwhile');
 });
 
-test('programs that answer at the same moment come to an end, though nobody sees what each has written', async t => {
-	const {write, reactions} = setUp();
+test('ends the loop of simultaneous writers that overwrite each other', async t => {
+	const {write, filter} = setUp();
 	write('a');
-	await reactions.newsAmong(WRITTEN, 0);
+	await filter.newsAmong(WRITTEN, 0);
 	const told: number[] = [];
 	for (let i = 1; i <= 5; i++) {
 		const own = write('A');
 		write('A');
-		await reactions.wrote([own], 100 * i);
-		told.push((await reactions.newsAmong(WRITTEN, 100 * i + 50)).length);
+		await filter.wrote([own], 100 * i);
+		told.push((await filter.newsAmong(WRITTEN, 100 * i + 50)).length);
 	}
 	t.deepEqual(told, [1, 1, 0, 0, 0]);
-	await reactions.wrote([write('A')], 600);
+	await filter.wrote([write('A')], 600);
 	write('b');
-	t.is((await reactions.newsAmong(WRITTEN, 650)).length, 1);
+	t.is((await filter.newsAmong(WRITTEN, 650)).length, 1);
 });
 
-test('a new file with the same content says nothing either, under neither name', async t => {
-	const {write, reactions} = setUp();
+test('suppresses an identical replacement under both its temporary and its final name', async t => {
+	const {write, filter} = setUp();
 	write('a');
-	await reactions.newsAmong(WRITTEN, 0);
-	await reactions.wrote([write('A')], 500);
+	await filter.newsAmong(WRITTEN, 0);
+	await filter.wrote([write('A')], 500);
 	write('A');
 	const replaced: readonly Act[] = [
 		{kind: 'appear', path: 'd/tmp', isDirectory: false},
@@ -68,94 +70,94 @@ test('a new file with the same content says nothing either, under neither name',
 		{kind: 'move', path: 'd/tmp', to: PATH, isDirectory: false},
 		{kind: 'written', path: 'd/other'},
 	];
-	t.deepEqual(await reactions.newsAmong(replaced, 1000), replaced.slice(3));
+	t.deepEqual(await filter.newsAmong(replaced, 1000), replaced.slice(3));
 	t.deepEqual(
-		await reactions.newsAmong(replaced.slice(2), 1000),
+		await filter.newsAmong(replaced.slice(2), 1000),
 		replaced.slice(2),
-		'the name was there before',
+		'the temporary name existed before',
 	);
 });
 
 const replacedBy = (path: string): Act => ({kind: 'move', path, to: PATH, isDirectory: false});
 
-test('where only the file is watched, a rename alone is told of an equal one that replaces it: no news either', async t => {
-	const {write, watched, reactions} = setUp();
+test('suppresses the rename of an identical replacement if only the file is watched', async t => {
+	const {write, watched, filter} = setUp();
 	watched.delete('d');
 	write('a');
-	await reactions.newsAmong(WRITTEN, 0);
-	await reactions.wrote([write('A')], 500);
+	await filter.newsAmong(WRITTEN, 0);
+	await filter.wrote([write('A')], 500);
 	write('A');
-	t.deepEqual(await reactions.newsAmong([replacedBy('d/tmp')], 1000), []);
-	t.deepEqual(await reactions.newsAmong([replacedBy('d/tmp2')], 1500), []);
+	t.deepEqual(await filter.newsAmong([replacedBy('d/tmp')], 1000), []);
+	t.deepEqual(await filter.newsAmong([replacedBy('d/tmp2')], 1500), []);
 	write('b');
 	t.deepEqual(
-		await reactions.newsAmong(WRITTEN, 2000),
+		await filter.newsAmong(WRITTEN, 2000),
 		[replacedBy('d/tmp'), ...WRITTEN],
-		'with the next news who watches the former file is told of its end',
+		'the next real change also reports the replacement',
 	);
 	write('c');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 3000), WRITTEN, 'once');
+	t.deepEqual(await filter.newsAmong(WRITTEN, 3000), WRITTEN, 'once');
 });
 
-test('a file that is removed and made again, equal: its end is told with the next news', async t => {
-	const {write, reactions} = setUp();
+test('defers the removal of an identically recreated file until the next real change', async t => {
+	const {write, filter} = setUp();
 	write('a');
-	await reactions.newsAmong(WRITTEN, 0);
-	await reactions.wrote([write('A')], 500);
+	await filter.newsAmong(WRITTEN, 0);
+	await filter.wrote([write('A')], 500);
 	write('A');
 	const anew: readonly Act[] = [
 		{kind: 'vanish', path: PATH, isDirectory: false, ino: '00000000000000ab'},
 		{kind: 'appear', path: PATH, isDirectory: false},
 	];
-	t.deepEqual(await reactions.newsAmong([...anew, ...WRITTEN], 1000), []);
+	t.deepEqual(await filter.newsAmong([...anew, ...WRITTEN], 1000), []);
 	const changed: readonly Act[] = [{kind: 'attributes', path: PATH}];
-	t.deepEqual(await reactions.newsAmong(changed, 2000), [...anew, ...changed]);
+	t.deepEqual(await filter.newsAmong(changed, 2000), [...anew, ...changed]);
 });
 
-test('what has changed since is forgotten: the same content is news again', async t => {
-	const {files, write, reactions} = setUp();
+test('delivers the same content again after an intervening change', async t => {
+	const {files, write, filter} = setUp();
 	const react = async (nowMs: number): Promise<void> => {
 		write('a');
-		await reactions.newsAmong(WRITTEN, nowMs);
-		await reactions.wrote([write('A')], nowMs + 500);
+		await filter.newsAmong(WRITTEN, nowMs);
+		await filter.wrote([write('A')], nowMs + 500);
 	};
 	await react(0);
-	await reactions.wrote([write('z')], 60_000);
+	await filter.wrote([write('z')], 60_000);
 	write('A');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 61_000), WRITTEN, 'written here, long after it was told');
+	t.deepEqual(await filter.newsAmong(WRITTEN, 61_000), WRITTEN, 'written locally, long after the event');
 
 	await react(100_000);
 	const removed = recordOf(100, {operation: 'unlink', path: Buffer.from(PATH)});
 	files.states_.delete(PATH);
-	await reactions.wrote([removed], 101_000);
+	await filter.wrote([removed], 101_000);
 	write('A');
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 102_000), WRITTEN, 'removed here');
+	t.deepEqual(await filter.newsAmong(WRITTEN, 102_000), WRITTEN, 'removed locally');
 
 	for (const act of [
 		{kind: 'vanish', path: PATH, isDirectory: false, ino: null},
 		{kind: 'move', path: PATH, to: 'd/g', isDirectory: false},
 	] as const) {
 		await react(200_000);
-		t.deepEqual(await reactions.newsAmong([act], 201_000), [act]);
-		t.deepEqual(await reactions.newsAmong(WRITTEN, 202_000), WRITTEN, `${act.kind} by another node`);
+		t.deepEqual(await filter.newsAmong([act], 201_000), [act]);
+		t.deepEqual(await filter.newsAmong(WRITTEN, 202_000), WRITTEN, `${act.kind} by another node`);
 	}
 });
 
-test('in doubt it is told', async t => {
-	const {files, write, reactions} = setUp();
+test('delivers events when in doubt', async t => {
+	const {files, write, filter} = setUp();
 	const first = write('a');
-	await reactions.wrote([first], 0);
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 0), WRITTEN, 'nobody had been told');
+	await filter.wrote([first], 0);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 0), WRITTEN, 'the write was not a reaction');
 	const own = write('A');
 	write('b');
-	await reactions.wrote([own], 500);
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 1000), WRITTEN, 'another node has written since');
-	await reactions.wrote([write('c')], 1500);
-	reactions.untold(WRITTEN);
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 2000), WRITTEN, 'it could not be told');
-	await reactions.wrote([write('d')], 60_000);
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 60_000), WRITTEN, 'it was told long before');
-	await reactions.wrote([write('e')], 60_000);
+	await filter.wrote([own], 500);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 1000), WRITTEN, 'another node has written since');
+	await filter.wrote([write('c')], 1500);
+	filter.untold(WRITTEN);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 2000), WRITTEN, 'the earlier event was not delivered');
+	await filter.wrote([write('d')], 60_000);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 60_000), WRITTEN, 'the last event was long before');
+	await filter.wrote([write('e')], 60_000);
 	files.read = async () => Promise.reject(new Error('no quorum'));
-	t.deepEqual(await reactions.newsAmong(WRITTEN, 60_000), WRITTEN);
+	t.deepEqual(await filter.newsAmong(WRITTEN, 60_000), WRITTEN);
 });

@@ -1,4 +1,4 @@
-/** What is told of changes of which there are no records. */
+/** Tests the events inferred after a gap in the journal records. */
 import test from 'ava';
 import {type Dirent} from '../../../src/backing/directory.ts';
 import {missedIn} from '../../../src/inotify/replay.ts';
@@ -14,7 +14,7 @@ const entry = (name: string, changedMs: number, isDirectory = false): Dirent => 
 });
 const filesWith = (entries: readonly Dirent[] | null) => ({entries: async () => Promise.resolve(entries)});
 
-test('names that came and went, and files that were changed since', async t => {
+test('infers created, removed and changed files from a listing', async t => {
 	const files = filesWith([
 		entry('old', SINCE_MS - 60_000),
 		entry('changed', SINCE_MS + 1),
@@ -38,7 +38,7 @@ test('names that came and went, and files that were changed since', async t => {
 	t.deepEqual(await missedIn(filesWith(null), 'd', known, SINCE_MS), [], 'no directory');
 });
 
-test('who watches a file itself is told of its end, though there is another one of that name', async t => {
+test('reports the removal of a watched file even if its name was reused', async t => {
 	const watched = (ino: string, isDirectory = false) => ({ino, isDirectory});
 	const files = filesWith([entry('same', SINCE_MS), entry('replaced', SINCE_MS)]);
 	const known = new Map([

@@ -1,4 +1,4 @@
-/** Where nobody watches, nothing is asked and nobody is told, whatever other nodes change. Who watches is told once. */
+/** Tests that inotify replay is idle without watchers, and delivers missed events once. */
 import {mkdirSync, mkdtempSync, rmSync, statSync, watch} from 'node:fs';
 import {join} from 'node:path';
 import test from 'ava';
@@ -11,14 +11,14 @@ import {MemoryJournal, recordOf} from '../../support/memory-journal.ts';
 
 const TURNS = 4;
 
-test('without watchers the journals are not looked at, and no process is started', async t => {
-	const counts = {turns: 0, listen: 0, files: 0, admit: 0};
+test('reads no journals and starts no process without watchers', async t => {
+	const counts = {ticks: 0, listen: 0, files: 0, admit: 0};
 	let enough = (): void => undefined;
 	const turned = new Promise<void>(resolve => (enough = resolve));
 	const echo = new Echo({
 		overlay: () => ({
 			mountpoint: '/nowhere',
-			// No mount has it.
+			// Matches no mount.
 			device: 0xfffff,
 			pathOf: () => null,
 			fileOf: () => ({ino: '', isDirectory: true}),
@@ -28,8 +28,8 @@ test('without watchers the journals are not looked at, and no process is started
 				return () => undefined;
 			},
 			get idleForMs() {
-				if (++counts.turns === TURNS) enough();
-				// Somebody uses the mount all the time.
+				if (++counts.ticks === TURNS) enough();
+				// The mount is in constant use.
 				return 0;
 			},
 		}),
@@ -50,12 +50,12 @@ test('without watchers the journals are not looked at, and no process is started
 	echo.missed(Date.now());
 	await turned;
 	await echo.stop();
-	t.deepEqual({...counts, turns: 0}, {turns: 0, listen: 0, files: 0, admit: 0});
+	t.deepEqual({...counts, ticks: 0}, {ticks: 0, listen: 0, files: 0, admit: 0});
 });
 
-test('what was missed is told once, though a directory can not be listed at first, and another one never', async t => {
-	// tmpfs has devices as FUSE mounts have. What is taken for a node number there is any number, but always the same.
-	const root = mkdtempSync('/dev/shm/hekafs-echo-');
+test('delivers missed events once despite a transient and a permanent listing error', async t => {
+	// Like FUSE, tmpfs has anonymous devices. The node IDs parsed from its file handles are arbitrary but stable.
+	const root = mkdtempSync('/dev/shm/hekafs-replay-');
 	t.teardown(() => rmSync(root, {recursive: true}));
 	const names = ['broken', 'd'];
 	for (const name of names) {
@@ -75,11 +75,11 @@ test('what was missed is told once, though a directory can not be listed at firs
 	});
 
 	const files = new MemoryJournal();
-	// The root is listed last: nobody watches it.
+	// The root is listed last, because it is not watched.
 	let looks = 0;
-	let turns = 0;
+	let ticks = 0;
 	files.entries = async path => {
-		t.true(turns >= TURNS, 'listed before the journals were read: what is changed next is never told');
+		t.true(ticks >= TURNS, 'listed before the journals were read, so later changes would be lost');
 		const name = Buffer.from(path).toString();
 		if (name === 'broken') throw new HekafsError('HEKAFS_STATE_UNREADABLE', 'EIO');
 		if (name === '' && ++looks < 3) throw new HekafsError('HEKAFS_MOUNT_LOST', 'no quorum');
@@ -110,10 +110,10 @@ test('what was missed is told once, though a directory can not be listed at firs
 			idleForMs: Infinity,
 		}),
 		listen: async () => {
-			if (++turns === TURNS * 3) enough();
-			// As soon as it is known that somebody watches.
-			if (turns === 1) echo.missed(Date.now());
-			return Promise.resolve(turns >= TURNS);
+			if (++ticks === TURNS * 3) enough();
+			// The first call means that the watcher has been found.
+			if (ticks === 1) echo.missed(Date.now());
+			return Promise.resolve(ticks >= TURNS);
 		},
 		files: () => files,
 		keptMs: 800,
