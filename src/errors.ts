@@ -1,13 +1,16 @@
-/** Every error that HekaFS reports: a stable code, what it means for a program's exit, and what to do about it. */
+/** Defines the errors that HekaFS reports: a stable code, the resulting exit code, and a remedy. */
 
 /** Exit codes of `hekafsd` and `hfs_config`. A number once used is never reused; `docs/INTERFACE.md` lists them. */
 export const EXIT = {
 	ok: 0,
-	/** Something failed that has no code of its own. */
+	/** A failure without a more specific code. */
 	failure: 1,
-	/** Wrong arguments. */
+	/** Invalid arguments. */
 	usage: 2,
-	/** `hfs_config status`: writes are admitted, but a server is down or heals are pending; others: something is left to be mended. */
+	/**
+	 * `hfs_config status`: writes are allowed, but a server is down or heals are pending. Other commands: something
+	 * still needs fixing.
+	 */
 	degraded: 3,
 	/** `hfs_config status`: the gate is closed, writes are refused. */
 	refusing: 4,
@@ -15,18 +18,18 @@ export const EXIT = {
 	down: 5,
 	/** The request was understood and refused in order to protect data. */
 	refused: 6,
-	/** The machine lacks something: root, a program, `/dev/fuse`, a free port, space. */
+	/** A prerequisite is missing: root, a program, `/dev/fuse`, a free port, or disk space. */
 	environment: 7,
-	/** Another hekafsd already runs with these paths. */
+	/** Another hekafsd is already running with these paths. */
 	alreadyRunning: 8,
 	/** A deadline passed. */
 	timeout: 9,
-	/** A file of ours can't be read, or has invalid content. */
+	/** A state file is unreadable or corrupt. */
 	badState: 10,
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
-/** The codes and the exit code that each leads to. */
+/** The exit code for each error code. */
 export const ERROR_CODES = {
 	HEKAFS_INTERNAL: EXIT.failure,
 	HEKAFS_USAGE: EXIT.usage,
@@ -67,7 +70,7 @@ export interface HekafsErrorOptions {
 	readonly remedy?: string;
 }
 
-/** An operating error. Match on `code`, not on `instanceof`, across process and HTTP borders. */
+/** An operational error. Match on `code`, because `instanceof` does not survive process and HTTP boundaries. */
 export class HekafsError extends Error {
 	override readonly name = 'HekafsError';
 	readonly code: HekafsErrorCode;
@@ -79,19 +82,20 @@ export class HekafsError extends Error {
 		this.remedy = options.remedy;
 	}
 
+	/** The process exit code for this error. */
 	get exitCode(): ExitCode {
 		return ERROR_CODES[this.code];
 	}
 }
 
-/** The error's code when it is one of ours, else undefined. Works on objects that crossed a thread or HTTP border. */
+/** Returns an error's HekaFS code, if it has one. Also works on objects that crossed a thread or HTTP boundary. */
 export const errorCodeOf = (error: unknown): HekafsErrorCode | undefined => {
 	if (typeof error !== 'object' || error === null || !('code' in error)) return undefined;
 	const {code} = error;
 	return typeof code === 'string' && code in ERROR_CODES ? (code as HekafsErrorCode) : undefined;
 };
 
-/** The message with its chain of causes and the remedy, for a terminal or a log. */
+/** Formats an error with its chain of causes, and its remedy on a second line. */
 export const describeError = (error: unknown): string => {
 	const parts: string[] = [];
 	for (let e: unknown = error; e !== undefined && parts.length < 8;) {
@@ -102,5 +106,5 @@ export const describeError = (error: unknown): string => {
 	return parts.join(': ') + remedy;
 };
 
-/** The same for a log, or inside a sentence. */
+/** Like `describeError`, but on a single line. */
 export const inOneLine = (error: unknown): string => describeError(error).replaceAll(/\n\s*/g, '; ');

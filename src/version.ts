@@ -1,4 +1,4 @@
-/** The version of this program, from package.json. */
+/** The HekaFS version, read from package.json. */
 import {readFileSync} from 'node:fs';
 
 const readVersion = (): string => {

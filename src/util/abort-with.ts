@@ -1,15 +1,15 @@
-/** Links what ends soon to a signal that lives as long as the process. */
+/** Links a short-lived AbortController to a long-lived signal without leaking memory. */
 import {setMaxListeners} from 'node:events';
 
 /**
- * Aborts `controller` when `signal` is aborted. AbortSignal.any does the same, but with Node 20 a long-lived signal keeps something of each
- * result for good (nodejs/node#55351).
- * @returns ends the link; to be called in any case
+ * Aborts `controller` when `signal` aborts. AbortSignal.any does the same, but in Node.js 20 a long-lived signal
+ * permanently retains memory for each result (nodejs/node#55351).
+ * @returns A function that removes the link. The caller must always call it.
  */
 export const abortWith = (signal: AbortSignal, controller: AbortController): (() => void) => {
 	const abort = (): void => controller.abort(signal.reason);
 	if (signal.aborted) abort();
-	// Many links at once are no leak.
+	// Many concurrent links are expected, so disable the leak warning.
 	setMaxListeners(0, signal);
 	signal.addEventListener('abort', abort, {once: true});
 	return () => signal.removeEventListener('abort', abort);

@@ -1,24 +1,25 @@
 /**
- * Patterns for paths of the filesystem, used by plugins. Pure. Not picomatch, in which brackets, braces and backslashes have a meaning:
- * here they stand for themselves (docs/PLUGINS.md).
+ * Validates and matches the path patterns of plugins. picomatch is unsuitable, because brackets, braces and
+ * backslashes are literal here (docs/PLUGINS.md).
  */
 
-/** Patterns of one plugin at most, and characters of one. */
+/** Limits on the number of patterns per plugin, and on the length of each. */
 const PATTERNS_MAX = 64;
 const PATTERN_MAX_LENGTH = 1024;
 
-/** Why a value is no pattern, as a sentence without a subject; undefined when it is one. */
+/** Returns why a value is not a valid pattern, as a phrase without a subject; undefined if it is valid. */
 const problemOfPattern = (pattern: unknown): string | undefined => {
-	if (typeof pattern !== 'string' || pattern === '') return 'is no text';
+	if (typeof pattern !== 'string' || pattern === '') return 'is not a non-empty string';
 	if (pattern.length > PATTERN_MAX_LENGTH) return `has more than ${PATTERN_MAX_LENGTH} characters`;
 	if (['\0', '\n', '\r'].some(character => pattern.includes(character))) return 'contains a newline or a NUL';
-	if (pattern.startsWith('/')) return 'begins with a slash: paths are taken from the root of the filesystem';
+	if (pattern.startsWith('/'))
+		return 'begins with a slash: patterns are relative to the root of the filesystem';
 	if (pattern.split('/').some(part => part === '' || part === '.' || part === '..'))
-		return 'has an empty part, or a part . or ..';
+		return 'has an empty, . or .. component';
 	return undefined;
 };
 
-/** The patterns that a plugin names, or what is wrong with them. */
+/** Validates the patterns that a plugin declares. Returns them, or the first problem. */
 export const checkPatterns = (patterns: unknown): readonly string[] | {readonly problem: string} => {
 	if (!Array.isArray(patterns) || patterns.length === 0) return {problem: 'names no paths'};
 	if (patterns.length > PATTERNS_MAX) return {problem: `names more than ${PATTERNS_MAX} patterns`};
@@ -31,7 +32,10 @@ export const checkPatterns = (patterns: unknown): readonly string[] | {readonly 
 
 const escape = (text: string): string => text.replaceAll(/[\\^$.|+()[\]{}*?]/g, '\\$&');
 
-/** `*` and `?` stand for characters other than a slash, a part `**` for any number of directories, or for all below. */
+/**
+ * Translates a pattern. `*` and `?` never match a slash. A `**` component matches any number of directories, or at the
+ * end everything below.
+ */
 const expressionOf = (pattern: string): string => {
 	const parts = pattern.split('/');
 	return parts
@@ -46,14 +50,14 @@ const expressionOf = (pattern: string): string => {
 		.join('');
 };
 
-/** @returns whether a path (from the root, without a slash at the beginning) matches one of the patterns */
+/** Compiles patterns into a predicate. It takes paths relative to the root, without a leading slash. */
 export const matcherOf = (patterns: readonly string[]): ((path: string) => boolean) => {
 	if (patterns.length === 0) return () => false;
 	const expression = new RegExp(`^(?:${patterns.map(expressionOf).join('|')})$`, 'su');
 	return path => expression.test(path);
 };
 
-/** Patterns of the directories in or below which a path may match. */
+/** Derives patterns for the directories that can contain a match, at any depth. */
 export const patternsOfDirectories = (patterns: readonly string[]): readonly string[] => [
 	...new Set(
 		patterns.flatMap(pattern => {

@@ -1,4 +1,4 @@
-/** Sends one HTTP request and reads the whole answer, with limits on size and time. */
+/** Sends one HTTP request and reads the whole response, with limits on size and time. */
 import {request as httpRequest, type IncomingHttpHeaders, type RequestOptions} from 'node:http';
 
 export interface ExchangeOptions {
@@ -6,9 +6,9 @@ export interface ExchangeOptions {
 	readonly body?: Uint8Array;
 	readonly maxBytes: number;
 	readonly signal: AbortSignal;
-	/** If present, it gets the body of a 200 answer piece by piece, and `body` of the answer stays empty. Its exception ends the exchange. */
+	/** Streams the body of a 200 response instead of buffering it. An exception aborts the request. */
 	readonly onData?: (chunk: Buffer) => void;
-	/** Called when the answer begins. */
+	/** Called when the response headers arrive. */
 	readonly onAnswer?: () => void;
 }
 
@@ -18,12 +18,15 @@ export interface HttpResponse {
 	readonly body: Buffer;
 }
 
-/** The answer was larger than allowed. */
+/** The response exceeded `maxBytes`. */
 export class TooLargeError extends Error {
 	override readonly name = 'TooLargeError';
 }
 
-/** Rejects with the socket's error, a TooLargeError, or an AbortError when the signal fires. */
+/**
+ * Sends a request, with `body` as JSON if present, and resolves with the response whatever its status.
+ * @throws The socket's error, TooLargeError, or an AbortError when the signal aborts.
+ */
 export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> =>
 	await new Promise((resolve, reject) => {
 		const {body, maxBytes, onData} = options;
@@ -48,7 +51,7 @@ export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> 
 					try {
 						onData(chunk);
 					} catch (error) {
-						// Thrown from here, it would end the process without any clean-up.
+						// Throwing from an event handler would end the process without cleanup.
 						reject(error instanceof Error ? error : new Error(String(error)));
 						request.destroy();
 					}
@@ -56,11 +59,11 @@ export const exchange = async (options: ExchangeOptions): Promise<HttpResponse> 
 				}
 				length += chunk.length;
 				if (length > maxBytes)
-					request.destroy(new TooLargeError(`the answer has more than ${maxBytes} bytes`));
+					request.destroy(new TooLargeError(`the response has more than ${maxBytes} bytes`));
 				else chunks.push(chunk);
 			});
 			response.on('error', reject);
-			response.on('aborted', () => reject(new Error('the connection broke off during the answer')));
+			response.on('aborted', () => reject(new Error('the connection was closed during the response')));
 			response.on('end', () => resolve({status, headers: response.headers, body: Buffer.concat(chunks)}));
 		});
 		request.end(body);

@@ -1,12 +1,12 @@
 /**
- * Lets a test pause a change of the server set at a step, to see what a crash there leaves. Does nothing without HEKAFS_PAUSE_DIR in the
- * environment.
+ * Lets a test pause a change of the server set at a given step, to crash it there. Inactive unless HEKAFS_PAUSE_DIR is
+ * set.
  */
 import {existsSync, readFileSync, renameSync} from 'node:fs';
 import {join} from 'node:path';
 import {setTimeout as delay} from 'node:timers/promises';
 
-/** How often a paused change checks whether it may go on. */
+/** How often a paused change checks whether it may continue. */
 const POLL_MS = 10;
 
 const wanted = (file: string): string | undefined => {
@@ -18,9 +18,10 @@ const wanted = (file: string): string | undefined => {
 };
 
 /**
- * The hook that a change calls between its steps, with `before:N` (from 1) or `after:N`. If the file `at` in `directory` contains just
- * that, the file is renamed to `paused`, and the change waits until `paused` is removed.
- * @param directory value of HEKAFS_PAUSE_DIR; undefined: there is no hook
+ * Creates the hook that a change calls around each step, with `before:N` or `after:N` (N starts at 1). If the file
+ * `at` in `directory` contains that string, the hook renames it to `paused` and waits until `paused` is removed.
+ * @param directory The value of HEKAFS_PAUSE_DIR.
+ * @returns undefined if `directory` is not set.
  */
 export const pausePoint = (
 	directory: string | undefined,
@@ -31,7 +32,7 @@ export const pausePoint = (
 	return async at => {
 		if (wanted(join(directory, 'at')) !== at) return;
 		renameSync(join(directory, 'at'), paused);
-		log(`paused ${at}, as HEKAFS_PAUSE_DIR asks`);
+		log(`paused at ${at} (HEKAFS_PAUSE_DIR)`);
 		while (existsSync(paused)) await delay(POLL_MS);
 	};
 };

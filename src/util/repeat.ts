@@ -1,29 +1,43 @@
-/** Repeats background work, which takes at most a given share of the time: the servers that it asks have users to serve, too. */
+/**
+ * Schedules periodic background work with coalesced timers and a bounded duty cycle, so that it leaves the servers
+ * free for clients.
+ */
 
 export interface Pace {
-	/** The shortest rest between two turns, and before the first. */
+	/** The minimum interval between runs, and the delay before the first. */
 	readonly everyMs: number;
-	/** A turn takes at most one part in `share` of the time: a long one is followed by a longer rest. Default: all rests are equal. */
+	/**
+	 * Limits the work to 1/`share` of the time, by lengthening the interval after a slow run. Default: a fixed interval.
+	 */
 	readonly share?: number;
-	/** The longest rest; needed with `share`. */
+	/** The maximum interval; required with `share`. */
 	readonly restMaxMs?: number;
 }
 
-/** Waits end at the multiples of this. */
+/** Timers fire at multiples of this. */
 const BEAT_MS = 250;
-/** Waits of this length or more end at its multiples. Otherwise four jobs that come once a second wake the process four times a second. */
+/**
+ * Delays at least this long fire at its multiples. Otherwise four jobs that run once a second would wake the process
+ * four times.
+ */
 const BAR_MS = 1000;
-/** The jobs of an idle node come at multiples of this (src/heal/controller-state.ts). In the same second they also share their lookups. */
+/**
+ * An idle node's intervals are multiples of this (src/heal/controller-state.ts). Jobs in the same second also share
+ * their lookups.
+ */
 const IDLE_BAR_MS = 3000;
 
-/** When a wait ends: up to half a bar late, and on an idle node as much earlier as it takes to meet the other jobs. Pure. */
+/**
+ * Returns when a timer fires: rounded by up to half a step, and for an idle node's intervals moved earlier to align
+ * with other jobs.
+ */
 export const endOfWait = (nowMs: number, ms: number): number => {
 	const stepMs = ms < BAR_MS ? BEAT_MS : BAR_MS;
 	const endMs = Math.round((nowMs + ms) / stepMs) * stepMs;
 	return ms % IDLE_BAR_MS === 0 ? endMs - (endMs % IDLE_BAR_MS) : endMs;
 };
 
-/** The jobs that are due, by the number of the beat. */
+/** The scheduled actions, by timer slot. */
 const dueAt = new Map<number, Set<() => void>>();
 let timer: NodeJS.Timeout | undefined;
 
@@ -37,15 +51,15 @@ const beat = (): void => {
 	const now = Math.round(performance.now() / BEAT_MS);
 	const due = [...dueAt].filter(([at]) => at <= now);
 	for (const [at] of due) dueAt.delete(at);
-	// Before the actions: one that throws must not be the end of all others.
+	// Rearm first, so that an action that throws does not stop all later timers.
 	plan();
 	for (const [, actions] of due) for (const action of actions) action();
 };
 
 /**
- * Calls `action` once after about that many milliseconds, together with the other background work of this process: to wake it takes more
- * processor time than most of that work. Shorter waits than a beat are exact.
- * @returns a function that cancels it
+ * Calls `action` once after about `ms`, together with the process's other background work, because a wake-up costs
+ * more CPU time than most of that work. Delays below 250 ms are exact.
+ * @returns A function that cancels the timer.
  */
 export const afterAbout = (ms: number, action: () => void): (() => void) => {
 	if (ms < BEAT_MS) {
@@ -67,17 +81,17 @@ export const afterAbout = (ms: number, action: () => void): (() => void) => {
 	};
 };
 
-/** The rest after a turn. Pure. @param tookMs how long the turn took */
+/** Returns the interval, in milliseconds, that follows a run of the given duration. */
 export const restAfter = ({everyMs, share = 1, restMaxMs = everyMs}: Pace, tookMs: number): number =>
 	Math.max(everyMs, Math.min(restMaxMs, tookMs * (share - 1)));
 
 /**
- * Runs turns, one after the other, until it is ended.
- * @param pace asked after each turn when it is a function
- * @param turn must not reject
- * @param due resolves when there is something to do; by default there always is. The turn comes `everyMs` later, or when the rest after the
- * last turn is over
- * @returns a function that ends it, without waiting for a turn in progress
+ * Runs a task repeatedly, never concurrently, until it is stopped.
+ * @param schedule If it is a function, it is evaluated after each run.
+ * @param task Must not reject.
+ * @param waitForWork Resolves when there is work; by default there always is. The task runs `everyMs` later, or at the
+ *   end of the interval after the previous run if that is later.
+ * @returns A function that stops the repetition without waiting for a run in progress.
  */
 export const repeat = (
 	pace: Pace | (() => Pace),

@@ -1,4 +1,4 @@
-/** Replaces small files on this machine's own disk. */
+/** Atomically replaces small files on the local disk. */
 import {
 	closeSync,
 	fsyncSync,
@@ -12,14 +12,15 @@ import {
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 
-/** Whether the disk is full, or the quota used up. */
+/** Whether an error means that the disk is full or the quota is exceeded. */
 export const isNoSpace = (error: unknown): boolean =>
 	error instanceof Error && 'code' in error && (error.code === 'ENOSPC' || error.code === 'EDQUOT');
 
+/** Creates the HEKAFS_NO_SPACE error for a file. */
 export const noSpaceError = (file: string, cause: unknown): HekafsError =>
 	new HekafsError('HEKAFS_NO_SPACE', `no space to write ${file}`, {
 		cause,
-		remedy: 'Free space on that disk (df -h); nothing was changed.',
+		remedy: 'Free up space on that disk (see df -h). Nothing was changed.',
 	});
 
 const withFile = (file: string, flags: string, use: (fd: number) => void): void => {
@@ -32,8 +33,8 @@ const withFile = (file: string, flags: string, use: (fd: number) => void): void 
 };
 
 /**
- * Replaces the file so that a crash at any moment leaves the old or the new one: temporary file, fsync, rename, fsync of the directory.
- * @throws HEKAFS_NO_SPACE, or the system's error; the old file is still there then
+ * Replaces a file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the directory.
+ * @throws HekafsError HEKAFS_NO_SPACE, or the system error. The old file is then intact.
  */
 export const replaceFile = (file: string, text: string): void => {
 	const temporary = `${file}.new`;
@@ -51,9 +52,9 @@ export const replaceFile = (file: string, text: string): void => {
 };
 
 /**
- * As `replaceFile`. On a full disk it writes over the old content, which takes no room; a crash at that very moment may leave neither. For
- * JSON: a shorter text is filled up with spaces.
- * @throws as `replaceFile`, HEKAFS_NO_SPACE only when there is no old file
+ * Like `replaceFile`, but on a full disk overwrites the file in place, which needs no space and is not crash-safe.
+ * Shorter text is padded with spaces, so use this only for JSON.
+ * @throws The errors of `replaceFile`; HEKAFS_NO_SPACE only if overwriting fails too, as when there is no old file.
  */
 export const replaceFileOnAnyDisk = (file: string, text: string): void => {
 	try {

@@ -1,6 +1,9 @@
-/** Aligned columns and wrapped text for terminals. Pure. */
+/** Aligns columns and wraps text for terminals. */
 
-/** Columns of a text on a terminal: combining marks take none, wide characters of East Asia two. */
+/**
+ * Returns the width of a text in terminal columns. Combining marks take none; East Asian wide characters and emoji
+ * take two.
+ */
 export const textWidth = (text: string): number => {
 	let width = 0;
 	for (const character of text.replaceAll(/\p{M}/gu, ''))
@@ -15,11 +18,11 @@ export const textWidth = (text: string): number => {
 
 export interface Cell {
 	readonly text: string;
-	/** Applied after the padding is known. */
+	/** Adds colour. Applied after the width is measured. */
 	readonly paint?: (text: string) => string;
 }
 
-/** Rows with two spaces between columns, no spaces at the end of a line. */
+/** Aligns rows into lines, with two spaces between columns and no trailing spaces. */
 export const renderRows = (rows: ReadonlyArray<readonly Cell[]>): string[] => {
 	const widths: number[] = [];
 	for (const row of rows)
@@ -36,7 +39,10 @@ export const renderRows = (rows: ReadonlyArray<readonly Cell[]>): string[] => {
 	});
 };
 
-/** Breaks text at spaces. The first line begins with `first`, the others with `indent`. Long words stay whole. */
+/**
+ * Wraps text at spaces, without splitting long words. The first line is prefixed with `first`, the others with
+ * `indent`.
+ */
 export const wrap = (text: string, width: number, indent: string, first = indent): string[] => {
 	const lines: string[] = [];
 	let line = '';

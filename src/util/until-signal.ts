@@ -1,9 +1,10 @@
-/** The signals that ask a program to stop. */
+/** Waits for a termination signal. */
 
 /**
- * Resolves at the first signal that asks for a stop. From now on, none of these signals ends the process by itself.
- * The listeners stay: while a program runs, execa has a listener that ends the process when it finds no other one, and a listener for one
- * time would be gone by then. (signal-exit, `processEmit`; observed)
+ * Resolves on the first SIGTERM or SIGINT. After this call, neither signal terminates the process by itself.
+ *
+ * The listeners are permanent. While a subprocess runs, execa's listener kills the process if it finds no other
+ * listener, and a one-time listener would already be gone by then (signal-exit, `processEmit`; observed).
  */
 export const untilSignal = async (): Promise<NodeJS.Signals> =>
 	(first ??= new Promise(resolve => {

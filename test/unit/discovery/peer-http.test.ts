@@ -107,7 +107,7 @@ test('an endless answer is cut off at the limit, and the connection with it', as
 	});
 	t.regex(
 		problem(await ask(port, {timeoutMs: 30_000})),
-		/^invalid: .*the answer has more than 262144 bytes$/,
+		/^invalid: .*the response has more than 262144 bytes$/,
 	);
 	await done;
 	t.true(sent < 64 * 1024 * 1024);

@@ -1,4 +1,4 @@
-/** Patterns: which paths they stand for, and what is none. */
+/** Tests the matching and validation of path patterns. */
 import test from 'ava';
 import {checkPatterns, matcherOf} from '../../../src/util/globs.ts';
 
@@ -18,30 +18,30 @@ const CASES: readonly (readonly [pattern: string, matching: readonly string[], o
 		['a+b(c)[d]{e}^$|.\\', ['a+b(c)[d]{e}^$|.\\'], ['aab']],
 	];
 for (const [pattern, matching, others] of CASES)
-	test(`the pattern ${pattern}`, t => {
+	test(`matches the pattern ${pattern}`, t => {
 		const matches = matcherOf([pattern]);
 		for (const path of matching) t.true(matches(path), path);
 		for (const path of others) t.false(matches(path), path);
 	});
 
-test('several patterns: one is enough; without any nothing matches', t => {
+test('matches if any pattern does, and never for an empty list', t => {
 	const matches = matcherOf(['a', 'b/*']);
 	t.true(matches('a') && matches('b/c'));
 	t.false(matches('b') || matches('ab/c'));
 	t.false(matcherOf([])(''));
 });
 
-test('what is no pattern is told', t => {
+test('reports why a pattern is invalid', t => {
 	t.deepEqual(checkPatterns(['a', '**/b']), ['a', '**/b']);
 	for (const [patterns, problem] of [
 		[undefined, /names no paths/],
 		['a', /names no paths/],
 		[[], /names no paths/],
-		[[7], /7 is no text/],
-		[[''], /is no text/],
+		[[7], /7 is not a non-empty string/],
+		[[''], /is not a non-empty string/],
 		[['/etc/x'], /begins with a slash/],
-		[['a/../b'], /a part \. or \.\./],
-		[['a//b'], /empty part/],
+		[['a/../b'], /\. or \.\. component/],
+		[['a//b'], /has an empty/],
 		[['a\nb'], /newline/],
 		[['a'.repeat(2000)], /characters/],
 		[new Array(65).fill('a'), /more than 64/],

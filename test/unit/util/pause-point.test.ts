@@ -1,4 +1,4 @@
-/** The place where a test stops a change. */
+/** Tests the hook with which tests pause a change of the server set. */
 import {existsSync, mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -6,7 +6,7 @@ import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {pausePoint} from '../../../src/util/pause-point.ts';
 
-test('without a directory there is no hook', t => {
+test('creates no hook without a directory', t => {
 	t.is(
 		pausePoint(undefined, () => t.fail()),
 		undefined,
@@ -17,7 +17,7 @@ test('without a directory there is no hook', t => {
 	);
 });
 
-test('it stops where it is told to, once, and goes on when it may', async t => {
+test('pauses once at the requested step, and continues when the file is removed', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-pause-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const said: string[] = [];
@@ -33,9 +33,9 @@ test('it stops where it is told to, once, and goes on when it may', async t => {
 	rmSync(join(directory, 'paused'));
 	await waiting;
 	await at('before:3');
-	t.deepEqual(said, ['paused before:3, as HEKAFS_PAUSE_DIR asks']);
+	t.deepEqual(said, ['paused at before:3 (HEKAFS_PAUSE_DIR)']);
 });
 
-test('a directory that is missing stops nothing', async t => {
+test('does not pause if the directory is missing', async t => {
 	await t.notThrowsAsync(pausePoint('/nonexistent/pause', () => t.fail())!('before:1'));
 });

@@ -1,24 +1,24 @@
-/** The pace of background work. */
+/** Tests the scheduling of background work. */
 import test from 'ava';
 import {setTimeout as delay} from 'node:timers/promises';
 import {afterAbout, endOfWait, repeat, restAfter} from '../../../src/util/repeat.ts';
 
 const PACE = {everyMs: 100, share: 10, restMaxMs: 1000};
 
-test('short turns come at their interval, longer ones take a tenth of the time, no rest is longer than its limit', t => {
+test('lengthens the interval after a slow run, within the minimum and maximum', t => {
 	t.is(restAfter(PACE, 0), 100);
 	t.is(restAfter(PACE, 11), 100);
 	t.is(restAfter(PACE, 50), 450);
 	t.is(restAfter(PACE, 5000), 1000);
 });
 
-test('one turn after the other, until the end', async t => {
+test('runs sequentially until stopped', async t => {
 	let turns = 0;
 	let running = 0;
 	let done = (): void => undefined;
 	const third = new Promise<void>(resolve => (done = resolve));
 	const end = repeat({everyMs: 1, share: 2, restMaxMs: 2}, async () => {
-		t.is(++running, 1, 'two turns at once');
+		t.is(++running, 1, 'concurrent runs');
 		await delay(5);
 		running--;
 		if (++turns < 3) return;
@@ -30,7 +30,7 @@ test('one turn after the other, until the end', async t => {
 	t.is(turns, 3);
 });
 
-test('turns that are due at about the same time come together', async t => {
+test('coalesces timers that are due at about the same time', async t => {
 	const times = await Promise.all(
 		[300, 340, 260].map(
 			async ms =>
@@ -39,12 +39,12 @@ test('turns that are due at about the same time come together', async t => {
 				}),
 		),
 	);
-	// By themselves they would be 40 ms apart: of three, two at least are in the same beat.
+	// Without coalescing they would be 40 ms apart. At least two of the three share a slot.
 	const apart = times.toSorted((a, b) => a - b).filter((ms, i, all) => i > 0 && ms - all[i - 1]! > 20);
 	t.true(apart.length <= 1, times.join(' '));
 });
 
-test('waits of a second or more end together, also when they are half a second apart', async t => {
+test('coalesces delays of a second or more that are half a second apart', async t => {
 	const times = await Promise.all(
 		[1000, 1250, 1500, 1750].map(
 			async ms =>
@@ -57,7 +57,7 @@ test('waits of a second or more end together, also when they are half a second a
 	t.true(apart.length <= 1, times.join(' '));
 });
 
-test('a wait that was called off does nothing, and the others go on', async t => {
+test('cancelling a timer does not affect the others', async t => {
 	const done: string[] = [];
 	const callOff = afterAbout(250, () => done.push('first'));
 	const other = new Promise<void>(resolve => {
@@ -71,7 +71,7 @@ test('a wait that was called off does nothing, and the others go on', async t =>
 	t.deepEqual(done, ['second']);
 });
 
-test('a turn waits until something is due, and its pace may change', async t => {
+test('runs only when there is work, and evaluates the schedule for each run', async t => {
 	const paces: number[] = [];
 	let turns = 0;
 	let wake = (): void => undefined;
@@ -100,7 +100,7 @@ test('a turn waits until something is due, and its pace may change', async t => 
 	t.deepEqual(paces, [0]);
 });
 
-test('the rest after a long turn is over by the time that something is due again', async t => {
+test('counts the time spent waiting for work towards the interval', async t => {
 	const LONG_MS = 100;
 	const turnsMs: number[] = [];
 	let wake = (): void => undefined;
@@ -125,7 +125,7 @@ test('the rest after a long turn is over by the time that something is due again
 	t.true(turnsMs[1]! - dueMs < 500, `${turnsMs[1]! - dueMs} ms`);
 });
 
-test('the jobs of an idle node meet in one second, and keep their pace from then on', t => {
+test('aligns the jobs of an idle node to the same second', t => {
 	t.deepEqual(
 		[3020, 4020, 5020].map(nowMs => endOfWait(nowMs, 3000)),
 		[6000, 6000, 6000],

@@ -4,7 +4,7 @@ import test from 'ava';
 
 const module = (path: string): string => new URL(`../../../src/${path}.js`, import.meta.url).href;
 
-/** Runs a program, as hekafsd does to count heals, and waits for the signal meanwhile. */
+/** Runs a subprocess, as hekafsd does to count heals, and waits for the signal meanwhile. */
 const PROGRAM = `
 import {run} from '${module('subprocess/command')}';
 import {untilSignal} from '${module('util/until-signal')}';
@@ -18,7 +18,7 @@ process.exit();
 `;
 
 for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-	test(`${signal} while a program runs lets the stop come to its end`, async t => {
+	test(`shuts down cleanly on ${signal} while a subprocess runs`, async t => {
 		const child = spawn(process.execPath, ['--input-type=module', '-e', PROGRAM], {
 			stdio: ['ignore', 'pipe', 'inherit'],
 		});
