@@ -23,25 +23,25 @@ const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 	[
 		'objects without end',
 		'const a = []; for (;;) a.push({a, b: String(Math.random())});',
-		/it was ended by SIG|took longer/,
+		/killed by SIG|took longer/,
 	],
 	[
 		'buffers without end',
 		'const a = []; for (;;) a.push(Buffer.alloc(1 << 26, 1));',
-		/allocation failed|Failed to allocate|took longer|it was ended/,
+		/allocation failed|Failed to allocate|took longer|killed by/,
 	],
-	['an exit', 'process.exit(0)', /it ended with exit code 0/],
-	['a crash', 'process.abort()', /it was ended by SIGABRT/],
+	['an exit', 'process.exit(0)', /exited with code 0/],
+	['a crash', 'process.abort()', /killed by SIGABRT/],
 	[
 		'an exception of its own',
 		'setTimeout(() => { throw new Error("late"); }); await new Promise(() => 0)',
-		/it ended with exit code 1.*late/,
+		/exited with code 1.*late/,
 	],
 	['something of its own', 'process.send("hello")', /it sent something of its own/],
 	[
 		'output without end',
 		'for (;;) process.stdout.write("x".repeat(65536))',
-		/took longer|it ended|it was ended/,
+		/took longer|exited with|killed by/,
 	],
 ];
 
@@ -174,7 +174,7 @@ nativeTest(NEEDS, '--validator-failure accept: a content without an answer is th
 	const running = await daemon.start({...folder.flags, '--validator-failure': 'accept'});
 	t.is((await write(daemon, 'x.txt', 'good')).exitCode, 0);
 	t.is((await write(daemon, 'x.txt', 'bad')).exitCode, 1);
-	await untilSaid(running, 'validator exits.mjs failed: it ended with exit code 3');
+	await untilSaid(running, 'validator exits.mjs failed: exited with code 3');
 	t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n');
 });
 

@@ -240,7 +240,7 @@ nativeTest(
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
 		const facts = await hooked.untilFacts('it is given up', ({state}) => state === 'failing');
 		t.like(facts, {succeeded: 0, failed: 4, last: {exitCode: 3}});
-		t.is(facts.lastError!.message, 'it ended with exit code 3 the port is taken');
+		t.is(facts.lastError!.message, 'exited with code 3 the port is taken');
 		t.deepEqual(
 			hooked.runs(),
 			Array.from({length: 4}, () => 'haproxy/a.cfg'),
@@ -249,7 +249,7 @@ nativeTest(
 		t.is(shown.exitCode, 3);
 		t.regex(
 			shown.stdout,
-			/haproxy +failing +0 +4 .*\nhaproxy failed at \S+: it ended with exit code 3 the port is taken\n/,
+			/haproxy +failing +0 +4 .*\nhaproxy failed at \S+: exited with code 3 the port is taken\n/,
 		);
 		t.regex(running.output(), /hook haproxy is not tried again/);
 		await delay(UNTIL_QUIET_MS);

@@ -1,4 +1,4 @@
-/** Runs programs; the only user of execa. Arguments are lists, never a shell. */
+/** Runs commands to completion. This is the only user of execa; arguments never pass through a shell. */
 import createDebug from 'debug';
 import {type Result} from 'execa';
 import {HekafsError} from '../errors.ts';
@@ -12,26 +12,26 @@ export interface CommandResult {
 export interface RunOptions {
 	readonly timeoutMs: number;
 	readonly signal?: AbortSignal | undefined;
-	/** Written to the program's standard input; without it that is /dev/null. */
+	/** Written to standard input, which is /dev/null otherwise. */
 	readonly input?: string | undefined;
-	/** Of the output; `latin1` keeps bytes as they are. */
+	/** The encoding of the output; `latin1` preserves the bytes. */
 	readonly encoding?: 'utf8' | 'latin1';
 }
 
 const debug = createDebug('hekafs:gluster');
 
-/** A program that prints more is broken, and its output is not kept. */
+/** A command that prints more is considered broken, and its output is not retained. */
 const MAX_OUTPUT_BYTES = 16 * 1024 * 1024;
-/** The time from SIGTERM to SIGKILL for a program that is late. */
+/** The time between SIGTERM and SIGKILL after a timeout. */
 const KILL_AFTER_MS = 500;
-/** A program in an uninterruptible wait survives SIGKILL; it is left behind this long after its deadline. */
+/** A process in uninterruptible sleep survives SIGKILL. It is abandoned this long after its deadline. */
 export const ABANDON_AFTER_MS = 1500;
 /** A root login by `su` has no sbin directories in PATH, and glusterfs is in one. */
 export const SBIN = ['/usr/local/sbin', '/usr/sbin', '/sbin'];
-/** mount(8) starts its helpers, and so a hekafsd, without a PATH. */
+/** mount(8) starts its helpers, and therefore hekafsd, without a PATH. */
 export const DEFAULT_PATH = '/usr/local/bin:/usr/bin:/bin';
 
-/** Which Debian package has a program. */
+/** The Debian package that provides each program. */
 const PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	glusterfs: 'glusterfs-client',
 	glusterfsd: 'glusterfs-server',
@@ -41,11 +41,11 @@ const PACKAGES: Readonly<Partial<Record<string, string>>> = {
 	openssl: 'openssl',
 };
 
-/** The error for a program that this machine does not have; `program` is a name or a path. */
+/** Creates the HEKAFS_PROGRAM_MISSING error, with an installation hint. `program` is a name or a path. */
 export const programMissing = (program: string, cause?: unknown): HekafsError => {
 	const name = program.slice(program.lastIndexOf('/') + 1);
 	const debianPackage = PACKAGES[name];
-	return new HekafsError('HEKAFS_PROGRAM_MISSING', `The program ${name} is not installed`, {
+	return new HekafsError('HEKAFS_PROGRAM_MISSING', `the program ${name} is not installed`, {
 		cause,
 		remedy:
 			debianPackage === undefined
@@ -54,15 +54,16 @@ export const programMissing = (program: string, cause?: unknown): HekafsError =>
 	});
 };
 
-/** The command as a user would type it, shortened. */
+/** Formats a command line for messages, truncated to 200 characters. */
 const shown = (program: string, args: readonly string[]): string => {
 	const line = [program, ...args].join(' ');
 	return line.length > 200 ? `${line.slice(0, 200)}…` : line;
 };
 
+/** Creates the HEKAFS_TIMEOUT error for a command. */
 export const timedOut = (program: string, args: readonly string[], timeoutMs: number): HekafsError =>
-	new HekafsError('HEKAFS_TIMEOUT', `${shown(program, args)} did not end within ${timeoutMs} ms`, {
-		remedy: 'The machine may be overloaded, or a server does not answer; try again.',
+	new HekafsError('HEKAFS_TIMEOUT', `${shown(program, args)} timed out after ${timeoutMs} ms`, {
+		remedy: 'The machine may be overloaded, or a server may be unreachable. Try again.',
 	});
 
 const errnoOf = (result: Pick<Result, 'code' | 'cause'>): string | undefined => {
@@ -73,17 +74,18 @@ const errnoOf = (result: Pick<Result, 'code' | 'cause'>): string | undefined => 
 };
 
 /**
- * Runs a program to its end, in the C locale.
- * @returns its exit code, whatever that is, and its output
- * @throws HEKAFS_PROGRAM_MISSING · HEKAFS_TIMEOUT when late (the program is killed) · HEKAFS_PROGRAM_FAILED when it could not be started or
- * was ended by a signal · the signal's reason when `signal` aborts
+ * Runs a command to completion in the C locale.
+ * @returns The exit code and the output. A nonzero exit code is not an error.
+ * @throws HekafsError HEKAFS_PROGRAM_MISSING; HEKAFS_TIMEOUT, after killing the process; HEKAFS_PROGRAM_FAILED if it
+ *   could not be started or was killed by a signal.
+ * @throws The abort reason if `signal` aborts.
  */
 export type Run = (program: string, args: readonly string[], options: RunOptions) => Promise<CommandResult>;
 
-/** Runs it as a child of this process. */
+/** Runs a command as a child of this process. See `CommandExecutor`. */
 export const runHere: Run = async (program, args, {timeoutMs, signal, input, encoding = 'utf8'}) => {
 	signal?.throwIfAborted();
-	// Only here: it is a hundred files, and most calls of hfs_config run no program.
+	// Import lazily: execa has a hundred files, and most hfs_config commands start no subprocess.
 	const {execa} = await import('execa');
 	const startMs = performance.now();
 	const subprocess = execa(program, args, {
@@ -118,15 +120,16 @@ export const runHere: Run = async (program, args, {timeoutMs, signal, input, enc
 		return {exitCode: result.exitCode, stdout: result.stdout, stderr: result.stderr};
 	const errno = errnoOf(result);
 	if (errno === 'ENOENT' || errno === 'ENOTDIR') throw programMissing(program, result.cause);
-	const how = result.signal === undefined ? 'could not be run' : `was ended by ${result.signal}`;
+	const how = result.signal === undefined ? 'could not be run' : `was killed by ${result.signal}`;
 	throw new HekafsError('HEKAFS_PROGRAM_FAILED', `${shown(program, args)} ${how}`, {cause: result.cause});
 };
 
 let runner: Run = runHere;
 
-/** Has another process start all programs from now on (launcher.ts). */
+/** Routes all further `run` calls through another executor (launcher.ts). */
 export const runThrough = (other: Run): void => {
 	runner = other;
 };
 
+/** Runs a command with the configured executor. See `CommandExecutor`. */
 export const run: Run = async (...command) => runner(...command);

@@ -1,22 +1,27 @@
 /**
- * Sees to it that nobody waits for ever in the mount of a hekafsd that was killed. Runs in the process that starts programs, which outlives
- * hekafsd. (ADR-0081)
+ * Ensures that clients do not hang indefinitely in the mount of a killed hekafsd. Runs in the launcher process, which
+ * outlives hekafsd (ADR-0081).
  */
 import {spawn} from 'node:child_process';
 import {writeFileSync} from 'node:fs';
 import {hasEnded, isRunning, readOrNothing} from '../posix/process-status.ts';
 import {type Guarded} from './launch-protocol.ts';
 
-/** The anchor keeps hekafsd's end of the channel open, so no event tells of its death. */
+/**
+ * Polling is necessary: the state holder keeps hekafsd's end of the IPC channel open, so its death raises no event.
+ */
 const LOOK_MS = 1000;
 /** Longer than the next hekafsd needs to start on a busy machine. */
 const GIVE_UP_MS = 30_000;
 
 const say = (text: string): void => void process.stderr.write(`hekafsd: ${text}\n`);
 
-/** A thread of the killed process that hangs in a mount keeps the device open, as the anchor does. */
+/**
+ * Aborts the connection. Killing the state holder is not enough, since a hung thread of hekafsd also keeps the device
+ * open.
+ */
 const abort = (connection: number): void => {
-	// The kernel gives the number of an ended connection to the next mount.
+	// Check the filesystem type, because the kernel reuses connection numbers.
 	const isOurs = new RegExp(`^\\d+ \\d+ 0:${connection} .* - fuse\\.hekafs `, 'm');
 	try {
 		if (isOurs.test(readOrNothing('/proc/self/mountinfo')))
@@ -26,21 +31,33 @@ const abort = (connection: number): void => {
 	}
 };
 
-const isNamedIn = (note: string, pid: number): boolean =>
-	readOrNothing(note).includes(`"anchor":{"pid":${pid},`);
+/**
+ * Whether the crash recovery record names a process as the current state holder.
+ * @param file The path of `anchor.json`.
+ * @returns false if the file is missing or malformed.
+ */
+export const isRecordedHolder = (file: string, pid: number): boolean => {
+	try {
+		const record = JSON.parse(readOrNothing(file)) as {anchor?: {pid?: unknown}} | null;
+		return record?.anchor?.pid === pid;
+	} catch {
+		return false;
+	}
+};
 
 const kill = (pid: number): void => {
 	try {
 		process.kill(pid, 'SIGKILL');
 	} catch {
-		// The next hekafsd was quicker.
+		// The next hekafsd has already killed it.
 	}
 };
 
 /**
- * Looks after an anchor until it has ended, and keeps this process running for so long.
- * @param onKilled called once, when hekafsd is found dead
- * @returns ends that
+ * Monitors hekafsd until its state holder exits, and keeps this process alive meanwhile. If hekafsd dies, starts the
+ * next one where no service manager does, and aborts the mount if none takes over in time.
+ * @param onKilled Called once, when hekafsd is found dead.
+ * @returns A function that stops monitoring.
  */
 export const guard = (
 	{hekafsd, anchor, note, connection, next}: Guarded,
@@ -51,32 +68,33 @@ export const guard = (
 	let isGivenUp = false;
 	const startNext = ([program, ...args]: readonly string[]): void => {
 		isStarting = true;
-		say(`process ${hekafsd.pid} was killed; starting the next one`);
-		// In this process group: autofs lets only the group that has mounted pass.
+		say(`process ${hekafsd.pid} was killed; starting a new hekafsd`);
+		// Stay in this process group: autofs admits only the group that mounted.
 		const child = spawn(program!, args, {stdio: ['ignore', 'inherit', 'inherit']});
 		for (const event of ['exit', 'error']) child.on(event, () => (isStarting = false));
 		child.unref();
 	};
 	const look = (): void => {
-		// The next hekafsd has taken over, or this one stops.
+		// The next hekafsd has taken over, or this one is shutting down.
 		const isOver = !isGivenUp && !isRunning(anchor);
 		if (isOver) end();
 		if (isOver || isRunning(hekafsd)) return;
 		if (killedAtMs === undefined) onKilled();
 		killedAtMs ??= performance.now();
-		// A hekafsd that is killed while it takes over leaves two anchors. The other one keeps the mount; this one would keep ports and locks.
-		if (!isGivenUp && !isNamedIn(note, anchor.pid)) {
+		// A hekafsd killed during a takeover leaves two state holders. The recorded one preserves the mount; the other
+		// would only block ports and locks.
+		if (!isGivenUp && !isRecordedHolder(note, anchor.pid)) {
 			kill(anchor.pid);
 			return;
 		}
 		if (!isGivenUp && performance.now() - killedAtMs >= GIVE_UP_MS) {
-			say(`no hekafsd has taken over within ${GIVE_UP_MS / 1000} s; the mount is given up`);
+			say(`no hekafsd took over within ${GIVE_UP_MS / 1000} s; aborting the mount`);
 			isGivenUp = true;
 			abort(connection);
 			kill(anchor.pid);
 			return;
 		}
-		// A thread of hekafsd may hang in a mount. Nobody can start before that has ended.
+		// A thread of hekafsd may hang in a mount, and no new hekafsd can start until it exits.
 		if (!hasEnded(hekafsd)) return;
 		if (next !== undefined && !isStarting) startNext(next);
 		if (isGivenUp) end();

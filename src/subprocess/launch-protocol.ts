@@ -1,18 +1,19 @@
-/** The messages between hekafsd and the process that starts programs for it. */
+/** The IPC messages between hekafsd and its launcher process. */
 import {errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
 import {type ProcessIdentity} from '../posix/process-status.ts';
 import {type CommandResult, type RunOptions} from './command.ts';
 import {type ConfinedEnd, type ConfinedOptions} from './sandbox.ts';
 
-/** The things to look after if hekafsd is killed (crash-monitor.ts). */
+/** What the crash monitor needs to know (crash-monitor.ts). */
 export interface Guarded {
 	readonly hekafsd: ProcessIdentity;
+	/** The state holder. */
 	readonly anchor: ProcessIdentity;
-	/** The file in which the next hekafsd finds the anchor: JSON with `anchor.pid`. */
+	/** The path of the crash recovery record: JSON with the state holder's PID in `anchor.pid`. */
 	readonly note: string;
 	/** N of /sys/fs/fuse/connections/N. */
 	readonly connection: number;
-	/** The command line of the next hekafsd; undefined: whoever has started this one starts the next, too. */
+	/** The command line that restarts hekafsd; undefined if a service manager does that. */
 	readonly next: readonly string[] | undefined;
 }
 
@@ -32,10 +33,10 @@ export type LaunchRequest =
 			readonly id: number;
 			readonly argv: readonly string[];
 			readonly options: Omit<ConfinedOptions, 'onMessage'>;
-			/** Whether the program exchanges messages. */
+			/** Whether the subprocess has an IPC channel. */
 			readonly talks: boolean;
 	  }
-	/** A message to a confined program. */
+	/** A message to a sandboxed process. */
 	| {readonly kind: 'tell'; readonly id: number; readonly message: unknown}
 	| {readonly kind: 'kill'; readonly id: number};
 
@@ -46,15 +47,15 @@ interface Failure {
 	readonly cause: string | undefined;
 }
 
-/** `id`: of the request that started the program. */
+/** `id` is that of the request that started the subprocess. */
 export type LaunchReply =
 	| {readonly kind: 'result'; readonly id: number; readonly result: CommandResult}
 	| {readonly kind: 'failure'; readonly id: number; readonly failure: Failure}
-	/** A message from a confined program. */
+	/** A message from a sandboxed process. */
 	| {readonly kind: 'message'; readonly id: number; readonly message: unknown}
 	| {readonly kind: 'ended'; readonly id: number; readonly end: ConfinedEnd};
 
-/** An error in the form in which it is sent. */
+/** Converts an error for transmission over IPC. */
 export const toFailure = (error: unknown): Failure => {
 	const {message, cause} = error instanceof Error ? error : new Error(String(error));
 	return {
@@ -65,6 +66,7 @@ export const toFailure = (error: unknown): Failure => {
 	};
 };
 
+/** Reconstructs an error that `serializeError` converted. */
 export const fromFailure = ({code, message, remedy, cause}: Failure): HekafsError =>
 	new HekafsError(code, message, {
 		...(remedy === undefined ? {} : {remedy}),

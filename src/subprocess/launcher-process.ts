@@ -1,4 +1,7 @@
-/** The process that starts programs for hekafsd (launcher.ts). Ends when hekafsd and its anchor have ended. */
+/**
+ * The launcher process, which starts subprocesses for hekafsd (launcher.ts). It exits after hekafsd and its state
+ * holder.
+ */
 import {writeFileSync} from 'node:fs';
 import {readOrNothing} from '../posix/process-status.ts';
 import {guard} from './crash-monitor.ts';
@@ -12,16 +15,16 @@ const EXEMPT = '-1000';
 // The name that `ps` shows.
 process.title = 'hekafsd-run';
 process.umask(Number(process.argv[2]));
-// A line that can't be logged, as on a full disk, is dropped. Node would end the process instead.
+// Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 process.stderr.on('error', () => undefined);
-// hekafsd may exempt itself (ADR-0081). Its programs get the score that hekafsd.service has.
+// hekafsd may exempt itself from the OOM killer (ADR-0081). Subprocesses get the score from hekafsd.service instead.
 if (readOrNothing(OOM_SCORE).trim() === EXEMPT) writeFileSync(OOM_SCORE, '-500');
 
 const running = new Map<number, AbortController>();
 const confined = new Map<number, Confined>();
 
 const reply = (answer: LaunchReply): void => {
-	// hekafsd may have ended, or may be ending now: without a callback, that error would be thrown.
+	// hekafsd may be exiting. Without a callback, the send error would be thrown.
 	if (process.connected) process.send?.(answer, () => undefined);
 };
 
@@ -42,8 +45,8 @@ const confine = ({id, argv, options, talks}: LaunchRequest & {kind: 'confine'}):
 	try {
 		started = confineHere(argv, talks ? {...options, onMessage} : options);
 	} catch (error) {
-		// No memory, or arguments that are too long.
-		reply({kind: 'ended', id, end: {code: null, how: `it can't be started: ${String(error)}`, output: ''}});
+		// Out of memory, or the arguments are too long.
+		reply({kind: 'ended', id, end: {code: null, how: `cannot be started: ${String(error)}`, output: ''}});
 		return;
 	}
 	confined.set(id, started);
@@ -82,7 +85,7 @@ process.on('message', (request: LaunchRequest) => {
 			confined.get(request.id)?.kill();
 	}
 });
-// Programs are needed until hekafsd has ended, even if its process group gets a signal.
+// hekafsd needs subprocesses until it exits, even if its whole process group is signalled.
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => undefined);
-// Without hekafsd, its anchor and programs, nothing keeps this process running.
+// This process then exits by itself, once the state holder and all subprocesses are gone.
 process.on('disconnect', endPrograms);

@@ -1,6 +1,7 @@
 /**
- * Has another process start programs. hekafsd has files of the private mount open. While that mount does not answer, starting a program from
- * hekafsd could hang, and with it hekafsd's main thread and `ps` (observed; ADR-0054). The other process has no such files.
+ * Starts subprocesses through a helper process, the launcher. hekafsd has files open in the private mount. While that
+ * mount is unresponsive, forking from hekafsd can hang its main thread, and `ps` with it (observed; ADR-0054). The
+ * launcher has no such files.
  */
 import {type ChildProcess, fork} from 'node:child_process';
 import {extname} from 'node:path';
@@ -11,14 +12,14 @@ import {type Confine, type ConfinedEnd} from './sandbox.ts';
 import {fromFailure, type Guarded, type LaunchReply, type LaunchRequest} from './launch-protocol.ts';
 
 const PROGRAM = fileURLToPath(new URL(`launcher-process${extname(import.meta.url)}`, import.meta.url));
-/** It only waits and passes text on. */
+/** The launcher only waits and relays text, so it needs little heap. */
 const SMALL = ['--max-semi-space-size=1', '--max-old-space-size=128'];
-/** How late a message may be: right after the start, on a busy machine, the process needs seconds. */
+/** Extra time for a reply: right after startup on a busy machine, the launcher can take seconds. */
 const MARGIN_MS = 10_000;
-/** It has nothing to do but to end what it has started. */
+/** How long to wait for the launcher to exit; it only has to kill its subprocesses. */
 const END_MS = 500;
 const AGAIN_MS = 500;
-const LOST = 'the process that starts programs was ended';
+const LOST = 'the launcher process exited';
 
 interface PendingCommand {
 	readonly resolve: (result: CommandResult) => void;
@@ -30,31 +31,33 @@ interface Listening {
 	readonly onEnd: (end: ConfinedEnd) => void;
 }
 
+/** hekafsd's client for the launcher process. Restarts the launcher if it dies. */
 export class Launcher implements Disposable {
 	readonly #waiting = new Map<number, PendingCommand>();
 	readonly #confined = new Map<number, Listening>();
 	#child: ChildProcess | undefined;
 	#guarded: Guarded | undefined;
 	#last = 0;
-	/** That of hekafsd is 0 once the overlay is mounted. */
-	// oxlint-disable-next-line typescript/no-deprecated -- nothing else tells it, and no other thread runs yet
+	/** Saved at startup, because hekafsd's umask is 0 once the overlay is mounted. */
+	// oxlint-disable-next-line typescript/no-deprecated -- there is no other way to read it, and no other thread runs yet
 	readonly #umask = process.umask();
 
-	/** To be called before anything is mounted, so that the new process has no files of a mount. */
+	/** Starts the launcher. Call this before mounting anything, so that it inherits no files of a mount. */
 	constructor() {
 		this.#start();
 	}
 
-	/** That of this process at its start. */
+	/** This process's umask at startup. */
 	get umask(): number {
 		return this.#umask;
 	}
 
-	/** Its process; undefined while there is none. */
+	/** The launcher's PID; undefined while it is not running. */
 	get pid(): number | undefined {
 		return this.#child?.pid;
 	}
 
+	/** Runs a command in the launcher. See `CommandExecutor`. */
 	readonly run: Run = async (program, args, {signal, ...options}) => {
 		signal?.throwIfAborted();
 		const id = ++this.#last;
@@ -80,6 +83,7 @@ export class Launcher implements Disposable {
 		}
 	};
 
+	/** Starts a sandboxed process in the launcher. See `SandboxSpawner`. */
 	readonly confine: Confine = (argv, {onMessage, ...options}) => {
 		const id = ++this.#last;
 		const send = this.#sender();
@@ -92,15 +96,16 @@ export class Launcher implements Disposable {
 		};
 	};
 
-	/** Has the process look after an anchor, in place of any other (crash-monitor.ts). */
+	/** Starts the crash monitor in the launcher, replacing any previous one (crash-monitor.ts). */
 	guard(guarded: Guarded): void {
 		this.#guarded = guarded;
 		this.#sender()({kind: 'guard', guarded});
 	}
 
 	/**
-	 * Ends the programs before execve(2).
-	 * @param isGuarding the process goes on looking after the anchor, and the next hekafsd ends it. Else this waits for its end: nobody else would
+	 * Kills all subprocesses before execve(2).
+	 * @param keepMonitoring Leaves the crash monitor running, for the next hekafsd to kill. Otherwise the launcher exits
+	 *   and is reaped here, since nothing would reap it later.
 	 */
 	async end(isGuarding: boolean): Promise<void> {
 		const child = this.#child;
@@ -114,7 +119,7 @@ export class Launcher implements Disposable {
 		await Promise.race([ended, new Promise<void>(resolve => setTimeout(resolve, END_MS).unref())]);
 	}
 
-	/** Ends the process; after that, no program can be started. */
+	/** Stops the launcher. No subprocess can be started afterwards. */
 	[Symbol.dispose](): void {
 		this.#guarded = undefined;
 		if (this.#child?.connected !== true) return;
@@ -122,7 +127,7 @@ export class Launcher implements Disposable {
 		this.#child.disconnect();
 	}
 
-	/** The process; one that was killed is replaced, with the risk that it is there to avoid. */
+	/** Returns a function that sends to the launcher. A dead launcher is restarted, although that fork may hang. */
 	#sender(): (request: LaunchRequest) => void {
 		const child = this.#child ?? this.#start();
 		return request => {
@@ -142,7 +147,7 @@ export class Launcher implements Disposable {
 		const lost = (): void => {
 			if (this.#child !== child) return;
 			this.#child = undefined;
-			// Nobody else ends the anchor if hekafsd is killed.
+			// Restart it promptly: only the launcher kills the state holder after a crash.
 			setTimeout(() => this.#guarded && this.#sender(), AGAIN_MS).unref();
 			const error = new HekafsError('HEKAFS_PROGRAM_FAILED', LOST);
 			for (const {reject} of this.#waiting.values()) reject(error);
@@ -151,7 +156,7 @@ export class Launcher implements Disposable {
 		};
 		child.once('exit', lost);
 		child.once('error', lost);
-		// The process does not keep hekafsd from ending.
+		// The launcher must not keep hekafsd from exiting.
 		child.unref();
 		child.channel?.unref();
 		return child;

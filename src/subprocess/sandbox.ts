@@ -1,52 +1,58 @@
-/** Starts programs of admins: in a process group of their own, with limited memory, and ending with the process that has started them. */
+/**
+ * Starts sandboxed processes, such as plugins: each has its own process group and a memory limit, and dies with its
+ * parent.
+ */
 import {spawn, type StdioOptions} from 'node:child_process';
 
-/** Writable memory of one process (RLIMIT_DATA). Node itself needs some 150 MiB of it; Node 24 keeps 512 MiB for code, used or not. */
+/** RLIMIT_DATA of each process. Node.js itself needs about 150 MiB, and Node.js 24 reserves 512 MiB for code. */
 const DATA_MAX_KIB = 1024 * 1024;
-/** How much output is kept for messages. */
+/** How much output is retained for error messages. */
 const OUTPUT_MAX_BYTES = 64 * 1024;
-/** How long the last output of a program is still read after its end. */
+/** How long output is still read after the process has exited. */
 const REST_OF_OUTPUT_MS = 100;
 
 const LIMITS = `ulimit -c 0; ulimit -d ${DATA_MAX_KIB} && exec "$@"`;
 
 export interface ConfinedOptions {
 	readonly env: Readonly<Record<string, string>>;
-	/** Written to its standard input; without it that is /dev/null. */
+	/** Written to standard input, which is /dev/null otherwise. */
 	readonly input?: Uint8Array;
-	/** Called with messages of a program in JavaScript (`process.send`). */
+	/** Receives the IPC messages of a Node.js subprocess (`process.send`). */
 	readonly onMessage?: (message: unknown) => void;
 }
 
 export interface ConfinedEnd {
-	/** Null when it was ended by a signal, or could not be started. */
+	/** Null if the process was killed by a signal or could not be started. */
 	readonly code: number | null;
-	/** How it ended, in words. */
+	/** The outcome as a phrase for messages, such as `exited with code 1`. */
 	readonly how: string;
-	/** Its output since the last message to it, as far as it is kept. */
+	/** The output since the last message sent to the process, up to OUTPUT_MAX_BYTES. */
 	readonly output: string;
 }
 
 export interface Confined {
-	/** Sends a message to the program. */
+	/** Sends an IPC message to the process. */
 	readonly send: (message: unknown) => void;
-	/** Settles when it has ended, with all processes that it has started. */
+	/** Resolves when the process and its descendants have exited. */
 	readonly ended: Promise<ConfinedEnd>;
-	/** Ends it, and all processes that it has started. */
+	/** Kills the process and its descendants. */
 	readonly kill: () => void;
 }
 
-/** @param argv the program and its arguments */
+/**
+ * Starts a sandboxed process.
+ * @param argv The program and its arguments.
+ */
 export type Confine = (argv: readonly string[], options: ConfinedOptions) => Confined;
 
 const wordsFor = (code: number | null, signal: NodeJS.Signals | null): string =>
-	signal === null ? `it ended with exit code ${code ?? '?'}` : `it was ended by ${signal}`;
+	signal === null ? `exited with code ${code ?? '?'}` : `killed by ${signal}`;
 
-/** Starts it as a child of this process. */
+/** Starts a sandboxed process as a child of this one. */
 export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 	const stdin = input === undefined ? 'ignore' : 'pipe';
 	const stdio: StdioOptions = [stdin, 'pipe', 'pipe', ...(onMessage === undefined ? [] : ['ipc' as const])];
-	// With setpriv, the program ends even when its parent is killed.
+	// setpriv ensures that the process dies even if its parent is killed.
 	const wrapper = ['--pdeathsig', 'KILL', '--', '/bin/sh', '-c', LIMITS, 'sh'];
 	const child = spawn('setpriv', [...wrapper, ...argv], {
 		stdio,
@@ -59,7 +65,7 @@ export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 	for (const stream of [child.stdout, child.stderr])
 		stream?.on('data', (chunk: Buffer) => {
 			output = Buffer.concat([output, chunk.subarray(0, OUTPUT_MAX_BYTES - output.length)]);
-			// A program that prints without end finds its output closed.
+			// Close the pipe of a process that floods it.
 			if (output.length >= OUTPUT_MAX_BYTES) stream.destroy();
 		});
 	const kill = (): void => {
@@ -67,16 +73,16 @@ export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 		try {
 			process.kill(-child.pid, 'SIGKILL');
 		} catch {
-			// It has ended.
+			// Already exited.
 		}
 		for (const stream of [child.stdin, child.stdout, child.stderr]) stream?.destroy();
 	};
 	const ended = new Promise<ConfinedEnd>(resolve => {
 		const end = (code: number | null, how: string): void => resolve({code, how, output: output.toString()});
-		child.once('error', error => end(null, `it can't be started: ${error.message}`));
+		child.once('error', error => end(null, `cannot be started: ${error.message}`));
 		child.once('close', (code, signal) => end(code, wordsFor(code, signal)));
 	});
-	// Processes that it has started may still have its outputs open.
+	// Descendants may still hold the output pipes open.
 	child.once('exit', () => setTimeout(kill, REST_OF_OUTPUT_MS));
 	child.stdin?.on('error', () => undefined);
 	child.stdin?.end(input);
@@ -90,9 +96,10 @@ export const confineHere: Confine = (argv, {env, input, onMessage}) => {
 
 let starter = confineHere;
 
-/** Has another process start these programs from now on (launcher.ts). */
+/** Routes all further `spawnSandboxed` calls through another spawner (launcher.ts). */
 export const confineThrough = (other: Confine): void => {
 	starter = other;
 };
 
+/** Starts a sandboxed process with the configured spawner. */
 export const confine: Confine = (argv, options) => starter(argv, options);

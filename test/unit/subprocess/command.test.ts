@@ -4,7 +4,7 @@ import {HekafsError} from '../../../src/errors.ts';
 
 const T = {timeoutMs: 10_000};
 
-test('gives exit code and output, in the C locale', async t => {
+test('returns the exit code and the output, and uses the C locale', async t => {
 	t.deepEqual(await run('sh', ['-c', 'echo out; echo err >&2; exit 3'], T), {
 		exitCode: 3,
 		stdout: 'out\n',
@@ -13,19 +13,19 @@ test('gives exit code and output, in the C locale', async t => {
 	t.is((await run('sh', ['-c', 'echo $LC_ALL'], T)).stdout, 'C\n');
 });
 
-test('standard input is what is given, else empty', async t => {
+test('passes the input on standard input, which is otherwise empty', async t => {
 	t.is((await run('cat', [], {...T, input: 'a\0b'})).stdout, 'a\0b');
 	t.is((await run('cat', [], T)).stdout, '');
 });
 
-test.serial('programs are found when there is no PATH', async t => {
+test.serial('finds programs without a PATH', async t => {
 	const path = process.env['PATH'];
 	t.teardown(() => (process.env['PATH'] = path));
 	delete process.env['PATH'];
 	t.is((await run('true', [], T)).exitCode, 0);
 });
 
-test('a missing program names itself and its package', async t => {
+test('names a missing program and its package', async t => {
 	const error = await t.throwsAsync(run('/nonexistent/glusterfsd', [], T), {instanceOf: HekafsError});
 	t.is(error.code, 'HEKAFS_PROGRAM_MISSING');
 	t.regex(error.message, /glusterfsd/);
@@ -34,7 +34,7 @@ test('a missing program names itself and its package', async t => {
 	t.regex(other.remedy ?? '', /^Install no-such-program-at-all/);
 });
 
-test('a late program is killed, also one that ignores SIGTERM', async t => {
+test('kills a command after its timeout, even if it ignores SIGTERM', async t => {
 	const start = performance.now();
 	const error = await t.throwsAsync(
 		run('sh', ['-c', 'trap "" TERM; echo $$; while :; do sleep 1; done'], {timeoutMs: 100}),
@@ -43,11 +43,11 @@ test('a late program is killed, also one that ignores SIGTERM', async t => {
 		},
 	);
 	t.is(error.code, 'HEKAFS_TIMEOUT');
-	t.regex(error.message, /did not end within 100 ms/);
+	t.regex(error.message, /timed out after 100 ms/);
 	t.true(performance.now() - start < 5000);
 });
 
-test('a signal from outside and an abort end it', async t => {
+test('rejects if the command is killed or aborted', async t => {
 	const killed = await t.throwsAsync(run('sh', ['-c', 'kill -9 $$'], T), {instanceOf: HekafsError});
 	t.is(killed.code, 'HEKAFS_PROGRAM_FAILED');
 	t.regex(killed.message, /SIGKILL/);

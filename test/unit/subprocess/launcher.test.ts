@@ -1,15 +1,15 @@
-/** Programs that another process starts: the same results and errors, and nobody waits for one that is gone. */
+/** Tests that the launcher relays results and errors, and that its death blocks no caller. */
 import test from 'ava';
 import {execa} from 'execa';
 import {Launcher} from '../../../src/subprocess/launcher.ts';
 
 const T = {timeoutMs: 10_000};
 
-// The launcher keeps nobody from ending: something else has to, as in hekafsd, while a test waits for one of its programs.
+// The launcher is unreferenced, so a timer must keep the event loop alive while a test waits.
 const running = setInterval(() => undefined, 60_000);
 test.after.always(() => clearInterval(running));
 
-test('output, exit code, input, and errors with their remedies come back', async t => {
+test('relays input, output, exit codes, and errors with their remedies', async t => {
 	using launcher = new Launcher();
 	const {run} = launcher;
 	t.deepEqual(await run('sh', ['-c', 'cat; echo no >&2; exit 3'], {...T, input: 'yes'}), {
@@ -24,13 +24,13 @@ test('output, exit code, input, and errors with their remedies come back', async
 	t.is(launcher.pid, Number(parent.stdout));
 });
 
-test('a call that is called off ends its program', async t => {
+test('aborting a call kills its subprocess', async t => {
 	using launcher = new Launcher();
 	const controller = new AbortController();
 	const asked = launcher.run('sleep', ['31.7'], {...T, signal: controller.signal});
 	controller.abort(new Error('no more'));
 	await t.throwsAsync(asked, {message: 'no more'});
-	// The launcher's children, as the kernel lists them; cat is one.
+	// Lists the launcher's children, which include this cat.
 	const children = async (): Promise<string> =>
 		(await launcher.run('cat', [`/proc/${launcher.pid}/task/${launcher.pid}/children`], T)).stdout;
 	const only = /^\d+ $/;
@@ -38,7 +38,7 @@ test('a call that is called off ends its program', async t => {
 	t.regex(await children(), only);
 });
 
-test('when it is killed, who waits hears of it, and the next call has a new one', async t => {
+test('rejects pending calls when the launcher is killed, and restarts it for the next call', async t => {
 	using launcher = new Launcher();
 	const pid = launcher.pid!;
 	const asked = launcher.run('sleep', ['5'], T);
@@ -50,14 +50,14 @@ test('when it is killed, who waits hears of it, and the next call has a new one'
 
 const ECHO = `process.on('message', text => { console.log('heard'); process.send('no ' + text); if (text === 'end') process.exit(4); })`;
 
-test('programs of admins talk through it, and say how they ended', async t => {
+test('relays the messages and exit status of sandboxed processes', async t => {
 	using launcher = new Launcher();
 	const heard: unknown[] = [];
 	const options = {env: {WORD: 'hello'}, input: Buffer.from('some content')};
 	const reader = launcher.confine(['sh', '-c', 'cat; echo " $WORD"; exit 2'], options);
 	t.deepEqual(await reader.ended, {
 		code: 2,
-		how: 'it ended with exit code 2',
+		how: 'exited with code 2',
 		output: 'some content hello\n',
 	});
 	const talker = launcher.confine([process.execPath, '-e', ECHO], {
@@ -69,12 +69,12 @@ test('programs of admins talk through it, and say how they ended', async t => {
 	t.deepEqual(heard, ['no end']);
 	const sleeper = launcher.confine(['sh', '-c', 'sleep 100 & sleep 100'], {env: {}});
 	sleeper.kill();
-	t.like(await sleeper.ended, {code: null, how: 'it was ended by SIGKILL'});
+	t.like(await sleeper.ended, {code: null, how: 'killed by SIGKILL'});
 	const orphan = launcher.confine(['sleep', '100'], {env: {}});
 	process.kill(launcher.pid!, 'SIGKILL');
-	t.like(await orphan.ended, {code: null, how: 'the process that starts programs was ended'});
+	t.like(await orphan.ended, {code: null, how: 'the launcher process exited'});
 	const tooLong = launcher.confine(['true', 'x'.repeat(3 << 20)], {env: {}});
-	t.regex((await tooLong.ended).how, /can't be started|E2BIG/);
+	t.regex((await tooLong.ended).how, /cannot be started|E2BIG/);
 });
 
 const REPLACED = `
@@ -88,7 +88,7 @@ console.log((await launcher.run('sh', ['-c', 'umask'], {timeoutMs: 10_000})).std
 launcher[Symbol.dispose]();
 `;
 
-test('programs have the umask that hekafsd had at its start, also from the second process on', async t => {
+test("subprocesses get hekafsd's initial umask, even after the launcher restarts", async t => {
 	const module = new URL('../../../src/subprocess/launcher.js', import.meta.url).href;
 	const {stdout} = await execa(process.execPath, ['--input-type=module', '-e', REPLACED, module]);
 	t.is(stdout.trim(), '0027');
