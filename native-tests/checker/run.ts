@@ -29,7 +29,7 @@ const SETTLE_LIMIT_MS = 300_000;
 const LINES_SHOWN = 25;
 const SELF_HEAL_COMPLAINTS = `grep -E '] [WE] ' /var/log/hekafs/self-heal.log | tail -n ${LINES_SHOWN / 5}`;
 /** In hekafsd's output: why its users got ENOTCONN. */
-const MOUNT_LOST = /^.*(?:can't take over|the mount is given up|hekafsd before is lost).*$/gm;
+const MOUNT_LOST = /^.*(?:cannot take over|aborting the mount|cannot reuse the private mount).*$/gm;
 const COMMAND_LIMIT_MS = 120_000;
 const STOP_FILE = '/run/stop-checking';
 const LEDGER = '/srv/ledger';

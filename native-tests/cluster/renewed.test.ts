@@ -36,7 +36,7 @@ nativeTest(
 		await h3.run(['touch', '/run/go']);
 		await user.exited;
 		const log = cluster.daemon(h3).output();
-		t.regex(log, /the mount of the hekafsd before is lost/);
+		t.regex(log, /cannot reuse the private mount of the previous hekafsd/);
 		t.notRegex(log, /gate refusing[^]*hekafsd: mounted /, 'health checks were answered before any decision');
 		t.notRegex(log, /a lock of \S+ is lost/);
 		t.deepEqual(

@@ -52,7 +52,7 @@ nativeTest(
 			t.is((await daemon.shell('echo x >>"$1"/f && wc -l <"$1"/f')).stdout, `${round + 1}\n`);
 			const again = await mount(daemon, '-o', options(daemon));
 			t.is(again.exitCode, 32);
-			t.regex(again.stderr, /runs already/);
+			t.regex(again.stderr, /is already running/);
 			const unmounted = await umount(daemon);
 			t.is(unmounted.exitCode, 0, unmounted.stderr);
 			t.is(daemon.mountedType(), undefined);

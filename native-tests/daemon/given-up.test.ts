@@ -34,7 +34,7 @@ const isMountedAnew = async (
 	next: Running,
 	why: RegExp,
 ): Promise<void> => {
-	t.regex(next.output(), /can't take over from the hekafsd before: .*mounted anew/);
+	t.regex(next.output(), /cannot take over from the previous hekafsd: .*remounting/);
 	t.regex(next.output(), why);
 	t.is((await daemon.shell('echo new >"$1"/other && cat "$1"/other')).stdout, 'new\n', next.output());
 };
@@ -89,7 +89,7 @@ nativeTest(NEEDS, 'when three in a row die of the takeover, the fourth mounts an
 		t.is((await next.ended).signal, 'SIGKILL', next.output());
 		t.is(writer.output(), 'uses\n');
 	}
-	await isMountedAnew(t, daemon, await daemon.start(), /3 have tried/);
+	await isMountedAnew(t, daemon, await daemon.start(), /the last 3 takeovers crashed/);
 	await isReleased(t, writer);
 });
 
@@ -105,7 +105,7 @@ nativeTest(NEEDS, 'when none comes, also in the midst of a reload, the mount end
 	const [status] = await Promise.all([killed.hfs('status'), reloaded.hfs('reload')]);
 	t.is(status.exitCode, 5, status.stderr);
 	for (const writer of writers) await isReleased(t, writer);
-	await waitFor(() => running.output().includes('the mount is given up'), {what: 'the log says so'});
+	await waitFor(() => running.output().includes('aborting the mount'), {what: 'the log says so'});
 	await killed.start();
 	t.is((await killed.shell('cat "$1"/file')).stdout, 'x');
 });

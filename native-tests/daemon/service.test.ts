@@ -101,7 +101,7 @@ nativeTest(
 		}
 		const alone = daemon.spawn({}, {env: {NOTIFY_SOCKET: path.join(daemon.directory, 'nobody')}});
 		// On another output than that it is mounted, so in any order.
-		const said = [/hekafsd: mounted/, /the service manager can't be told \(.*nobody: errno 2\)/];
+		const said = [/hekafsd: mounted/, /cannot notify the service manager at .*nobody: errno 2/];
 		await waitFor(async () => Promise.resolve(said.every(each => each.test(alone.output()))), {
 			what: 'it is mounted all the same, and says that nobody can be told',
 		});

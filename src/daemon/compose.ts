@@ -1,4 +1,4 @@
-/** Builds the daemon from its parts, in the order of the start-up sequence; stops them in reverse. */
+/** Builds and wires the daemon's components, starts them in order, and stops them in reverse. */
 import path from 'node:path';
 import {setTimeout as sleep} from 'node:timers/promises';
 import createDebug from 'debug';
@@ -53,54 +53,61 @@ import {lockListingOf} from './lock-listing.ts';
 import {logToStderr} from './log-line.ts';
 import {Cleanup, stopParts} from './shutdown.ts';
 
-/** The state that a hekafsd hands to the next one. */
+/**
+ * The state that one hekafsd hands over to the next. It is serialized, so its fields are covered by FORMAT in
+ * reexec.ts.
+ */
 export interface Left {
-	/** Of the private mount, which goes on. */
+	/** The generation of the private mount, which stays mounted. */
 	readonly generation: Generation;
-	/** That hekafsd was killed, maybe in the midst of a change of the server set. */
+	/** Whether the previous hekafsd was killed, possibly during a change of the server set. */
 	readonly wasKilled: boolean;
 	readonly overlay: LeftOverlay;
-	/** When it was left, ms since 1970. */
+	/** The time of the handover, in ms since the Unix epoch. */
 	readonly atMs: number;
-	/** Its last count of heals; undefined: it had none. */
+	/** The last heal count, if there was one. */
 	readonly heals: Heals | undefined;
-	/** Of its validators. */
+	/** The path patterns of the loaded validators. */
 	readonly patterns: readonly string[];
 }
 
+/** A running daemon. */
 export interface Daemon {
 	/**
-	 * Answers what users have asked, and leaves the mount, with all that is open in it, to the next hekafsd of this process.
-	 * @param note notes what is left; when it throws, this hekafsd goes on
-	 * @returns ends the rest: then the next one can begin
-	 * @throws HekafsError HEKAFS_BUSY when that is not possible now: nothing has changed then
+	 * Finishes the requests in progress, and prepares to hand the mount and its open files over to the next hekafsd.
+	 * @param save Persists the handover state. If it throws, this daemon resumes serving.
+	 * @returns A function that stops the remaining components; the next hekafsd may start once it resolves.
+	 * @throws HekafsError HEKAFS_BUSY if a handover is not possible now; nothing has changed then.
 	 */
 	leave(note: (left: Left) => void): Promise<() => Promise<void>>;
-	/** Settles when the overlay ends by itself, or when this node has got another identity and must start anew. */
+	/**
+	 * Resolves when the overlay ends by itself, or with 'renamed' when the node's UUID changed and the daemon must
+	 * restart.
+	 */
 	readonly closed: Promise<'unmounted' | 'aborted' | 'failed' | 'renamed'>;
+	/** Stops all components and unmounts. */
 	stop(): Promise<void>;
 }
 
 const debug = createDebug('hekafs:main');
 
 const LISTEN_AGAIN_MS = 1000;
-/** How long the operations under way may take before the mount is left. The others wait meanwhile. */
+/** How long a handover waits for operations in progress. New operations queue in the kernel meanwhile. */
 const LEAVE_LIMIT_MS = 3000;
 
 const log = logToStderr(process.env);
 
-/** Filled in late: the overlay is mounted after everything that can fail. */
+/** Filled in late, because the overlay is mounted after every step that can fail. */
 interface OverlaySlot {
 	mounted: Overlay | undefined;
-	/** Only with GlusterFS below. */
+	/** Only with the GlusterFS backend. */
 	copies: KeptCopies | undefined;
 }
 
-/** The overlay for the loop. Before it is mounted, there is nothing to switch. */
+/** Adapts the overlay for the control loop, which exists before the overlay is mounted. */
 const overlayControl = (slot: OverlaySlot): OverlayControl => ({
 	switchTo: async (generation, {path, connection, clientPid}, heldFrom) => {
-		if (slot.mounted === undefined)
-			throw new Error('BUG: a generation is switched to before the overlay is mounted');
+		if (slot.mounted === undefined) throw new Error('BUG: generation switch before the overlay is mounted');
 		await slot.mounted.switchTo(generation, {path, connection, clientPid}, heldFrom);
 	},
 	hasLocks: () => slot.mounted?.stats().locked ?? false,
@@ -116,14 +123,14 @@ const overlayControl = (slot: OverlaySlot): OverlayControl => ({
 	copies: () => slot.copies?.seen() ?? {copy: undefined, problem: undefined, complete: false},
 });
 
-/** Carries out a word written to `.hekafs/control`. The writer does not wait, so the result goes to the log. */
+/** Runs a command written to `.hekafs/control`. The writer does not wait, so errors go to the log. */
 const obey = async (word: string, control: DaemonControl, log: (text: string) => void): Promise<void> => {
 	const context = {signal: new AbortController().signal, progress: () => undefined, line: () => undefined};
 	try {
 		if (word === 'verify') await control.verify(context);
 		else if (word === 'heal') await control.heal({keep: undefined}, context);
 		else if (word === 'remount') await control.remount(context);
-		else log(`unknown word in .hekafs/control: ${JSON.stringify(word)}`);
+		else log(`unknown command in .hekafs/control: ${JSON.stringify(word)}`);
 	} catch (error) {
 		log(`${word}: ${describeError(error)}`);
 	}
@@ -190,7 +197,7 @@ const glusterOf = (
 		keys,
 	});
 
-/** The things that all parts need, and that are made before them. */
+/** Shared dependencies that are created before the components. */
 interface Prerequisites {
 	readonly stateStore: NodeStateStore;
 	readonly keys: KeyStore;
@@ -319,7 +326,11 @@ const build = (
 		memberLog: memberLogOf(keys),
 	});
 	const trust = new Trust({node, keys, discovery, peers: client, loop, changes, backend, run: config.run});
-	const guards = {brickAges, deadChanges: new DeadChanges(node, gluster.marks), fullDisk: new FullDisk(node)};
+	const guards: Pick<Parts, 'brickAges' | 'deadChanges' | 'fullDisk'> = {
+		brickAges,
+		deadChanges: new DeadChanges(node, gluster.marks),
+		fullDisk: new FullDisk(node),
+	};
 	return {
 		...all,
 		...guards,
@@ -337,8 +348,8 @@ const build = (
 	};
 };
 
-/** Where this node keeps its verified copy. */
-const copyDirectory = (config: DaemonConfig): string => path.join(config.state, 'copy');
+/** The directory of this node's mirror. */
+const getMirrorDirectory = (config: DaemonConfig): string => path.join(config.state, 'copy');
 
 const mount = async (
 	config: DaemonConfig,
@@ -356,21 +367,24 @@ const mount = async (
 		workers: config.workers,
 		attrTimeoutMs: config.attrTimeoutMs,
 		entryTimeoutMs: config.entryTimeoutMs,
-		copyDirectory: copyDirectory(config),
+		copyDirectory: getMirrorDirectory(config),
 		validation: plugins,
 		onControl: word => void obey(word, control, log),
-		// As long as it does not know: afterwards it looks often by itself.
+		// Only while the loop is steady: once it knows of the partition, it probes frequently by itself.
 		onCutOff: () => {
 			if (loop.isCalm) loop.nudge();
 		},
 		onProblem: log,
 	});
 
-/** Of the processes that other nodes use. */
+/** The PID files of the GlusterFS processes that serve other nodes. */
 const filesOfServers = ({run}: DaemonConfig): readonly string[] =>
 	['brick', 'shd'].map(name => path.join(run, `${name}.pid`));
 
-/** Takes this daemon's directories, and removes what a killed one left there. Its bricks go on, since other nodes use them. */
+/**
+ * Locks the run and state directories, and cleans up after a killed daemon. Its brick keeps running, since other nodes
+ * use it.
+ */
 const takePlaces = async (config: DaemonConfig, left: Left | undefined): Promise<NodeStateStore> => {
 	takeInstanceLock('--run', config.run);
 	const stateStore = new NodeStateStore(config.state);
@@ -379,14 +393,17 @@ const takePlaces = async (config: DaemonConfig, left: Left | undefined): Promise
 	const keep = [...filesOfServers(config), ...(ofMount === undefined ? [] : [ofMount])];
 	const keepMount = left && generationDirectory(config.run, left.generation);
 	debug('process %d, up for %d ms', process.pid, Math.round(performance.now()));
-	debug('left by a killed one: %o', await cleanStale(config.run, {keep, keepMount}));
+	debug('cleaned up after a killed daemon: %o', await cleanStale(config.run, {keep, keepMount}));
 	return stateStore;
 };
 
-/** Health checks are not to wait longer for a mount that hangs just now. */
+/** Bounds how long health checks wait at startup if the private mount hangs. */
 const DECIDED_LIMIT_MS = 5000;
 
-/** The kernel keeps requests meanwhile. Once they are read, writers wait for the gate for a limited time, which a busy machine may need. */
+/**
+ * Waits for the first gate decision before requests are served. Requests can wait in the kernel indefinitely, but once
+ * read, a write waits only a limited time for the gate, which may be too short on a busy machine.
+ */
 const untilDecided = async ({ports}: Node): Promise<void> => {
 	const untilMs = performance.now() + DECIDED_LIMIT_MS;
 	while (ports.gate.state === 'switching' && performance.now() < untilMs) await sleep(5);
@@ -394,7 +411,10 @@ const untilDecided = async ({ports}: Node): Promise<void> => {
 
 const FORMER_ECHO_POLL_MS = 50;
 
-/** Until that process has ended, what it asks for must change nothing, as before. Resolves then. */
+/**
+ * Keeps the previous daemon's inotify replay process registered until it exits, so that its operations still change
+ * nothing.
+ */
 const endOfFormerEcho = async (overlay: Overlay, pid: number | undefined): Promise<void> => {
 	const former = pid === undefined ? undefined : identityOf(pid);
 	if (former === undefined || !isRunning(former)) return;
@@ -403,7 +423,7 @@ const endOfFormerEcho = async (overlay: Overlay, pid: number | undefined): Promi
 	dismiss();
 };
 
-/** A local directory is ready when the overlay is. A cluster is looked for in the background. */
+/** Starts the components. A local backend is ready on return; a cluster is discovered in the background. */
 const begin = async (
 	config: DaemonConfig,
 	{node, loop, discovery, repairs, deadChanges, fullDisk, brickAges, echo, trust}: Parts,
@@ -417,14 +437,14 @@ const begin = async (
 			if (current !== undefined) await node.ports.overlay.switchTo(current.generation, current, undefined);
 			loop.goOn(left?.heals);
 		} catch (error) {
-			log(`the mount of the hekafsd before is lost: ${describeError(error)}`);
+			log(`cannot reuse the private mount of the previous hekafsd: ${describeError(error)}`);
 			node.current = undefined;
-			// That takes seconds while users have files of it open, and health checks would wait.
+			// Do not wait: unmounting takes seconds while clients have files open, and would delay health checks.
 			void current?.end();
 		}
 		trust.start();
 		loop.start();
-		// Without a mount nothing is decided before the other nodes were asked.
+		// Without a mount, the first decision has to wait for discovery.
 		if (node.current !== undefined) await untilDecided(node);
 		overlay.goOn();
 		discovery.start(peers => {
@@ -450,13 +470,15 @@ const begin = async (
 const underWay = (): HekafsError =>
 	new HekafsError(
 		'HEKAFS_BUSY',
-		'something is under way: the server set or the mount changes, writes are refused, or an operation takes long',
-		{remedy: 'Look with `hfs_config status`, and try again later.'},
+		'hekafsd is busy: the server set or the mount is changing, writes are refused, or an operation is slow',
+		{remedy: 'Check `hfs_config status`, and try again later.'},
 	);
 
 /**
- * @param onMounted called before requests are served that another hekafsd has left; settles when that one's sockets are free
- * @throws HekafsError when the daemon can't start; nothing is left mounted or running then
+ * Builds and starts the daemon.
+ * @param onMounted Called before any request is served. Resolves when the previous daemon's sockets are free.
+ * @param handover The previous daemon's state, after a reload, restart or crash.
+ * @throws HekafsError if the daemon cannot start; nothing is left mounted or running then.
  */
 export const compose = async (
 	config: DaemonConfig,
@@ -486,7 +508,7 @@ export const compose = async (
 			},
 			report: () => reporter.report(),
 			metrics: async () => reporter.metrics(),
-			// Monitoring is not to see a closed gate for a minute.
+			// Otherwise monitoring could see a closed gate for a minute.
 			onWatched: () => loop.resume(),
 			page: names => parts.page.state(names),
 			peers: withReach(parts.peers, discovery),
@@ -497,8 +519,8 @@ export const compose = async (
 		stack.add(async () => started[Symbol.asyncDispose]());
 		return started;
 	};
-	// Before anything is mounted, since the address may be wrong. With a mount that goes on, a request must not have the loop look before
-	// that mount is in use: writes would be refused.
+	// Listen before mounting, since the address may be invalid. After a handover, listen later: a request could trigger
+	// a probe before the inherited mount is in use, and writes would be refused.
 	let server = left === undefined ? await listen() : undefined;
 	let isStopping = false;
 	const listenAgain = async (): Promise<void> => {
@@ -506,8 +528,8 @@ export const compose = async (
 			try {
 				server = await listen();
 			} catch (error) {
-				// The mount goes on meanwhile.
-				if (!said) log(`trying again to listen: ${describeError(error)}`);
+				// The mount keeps working meanwhile.
+				if (!said) log(`cannot listen, retrying: ${describeError(error)}`);
 				said = true;
 				await sleep(LISTEN_AGAIN_MS);
 			}
@@ -519,16 +541,16 @@ export const compose = async (
 	if (left !== undefined) {
 		const set = node.state?.set;
 		node.current = set && (await gluster.find(set, left.generation, left.wasKilled));
-		// A mount that was left behind may be one of other servers.
+		// A leftover mount may belong to a different server set.
 		if (node.current === undefined) await cleanStale(config.run, {keep: filesOfServers(config)});
-		// Writers wait for the first look.
+		// Writers wait for the first probe.
 		node.ports.gate.set({...node.ports.gate.view(), state: 'switching'});
 	}
 	const overlay = await mount(config, parts, left?.overlay);
 	slot.mounted = overlay;
 	if (config.backend.kind === 'gluster') {
 		const options = {
-			directory: copyDirectory(config),
+			directory: getMirrorDirectory(config),
 			limitBytes: config.mirrorLimitBytes,
 			isHealed: () => node.ports.gate.isHealed,
 			onProblem: log,
@@ -578,18 +600,18 @@ export const compose = async (
 		stop: async () => {
 			isStopping = true;
 			await stopParts(log, {
-				'the watch for a new UUID of glusterd': () => identity.stop(),
+				'the UUID watcher': () => identity.stop(),
 				'the hooks': () => parts.plugins.stopHooks(),
-				'the echo': () => parts.echo.stop(),
-				'the reports': () => reporter.stop(),
-				'the look for members': () => discovery.stop(),
+				'inotify replay': () => parts.echo.stop(),
+				'status reporting': () => reporter.stop(),
+				discovery: () => discovery.stop(),
 				'the keyring': () => parts.trust.stop(),
 				repairs: () => parts.repairs.stop(),
-				'the look at dead changes': () => parts.deadChanges.stop(),
-				'the look at the disk': () => parts.fullDisk.stop(),
-				'the age of the brick': () => parts.brickAges.stop(),
-				'the loop': () => loop.stop(),
-				'the copy': () => slot.copies?.stop(),
+				'the dirty flag cleaner': () => parts.deadChanges.stop(),
+				'the disk space monitor': () => parts.fullDisk.stop(),
+				'rollback detection': () => parts.brickAges.stop(),
+				'the control loop': () => loop.stop(),
+				'the mirror': () => slot.copies?.stop(),
 				'the status': () => reporter.publish(),
 				HTTP: async () => {
 					await listening;
@@ -598,11 +620,11 @@ export const compose = async (
 				'the overlay': () => overlay.unmount(),
 				'the validators': () => parts.plugins.stop(),
 				'the journal': () => parts.journal.stop(),
-				'the mount': () => node.current?.end(),
+				'the private mount': () => node.current?.end(),
 				'the self-heal daemon': () => gluster.stopSelfHeal(),
 				'the brick': () => gluster.stop(),
-				// A mount that the loop still waits for, since there is no quorum, is known to nobody else.
-				'what else runs of GlusterFS': async () => {
+				// No component tracks a mount that is still waiting for a quorum.
+				'the remaining GlusterFS processes': async () => {
 					await cleanStale(config.run);
 				},
 			});

@@ -1,6 +1,7 @@
 /**
- * While hekafsd serves a mount, an anchor keeps its memory and its descriptors (src/posix/state-holder.ts). If hekafsd is killed, the next one takes
- * over what users have open. Until then they wait. (ADR-0081)
+ * Lets the next hekafsd take over the open files of one that was killed. While hekafsd serves a mount, a state holder
+ * (src/posix/state-holder.ts) keeps its memory and descriptors alive, and clients block until the takeover. On disk
+ * and in `ps` the state holder is called `anchor` (ADR-0081).
  */
 import {createHash} from 'node:crypto';
 import {closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync} from 'node:fs';
@@ -24,6 +25,7 @@ import {
 	type ProcessIdentity,
 	readOrNothing,
 } from '../posix/process-status.ts';
+import {type Setting} from '../settings/config-sources.ts';
 import {type Launcher} from '../subprocess/launcher.ts';
 import {replaceFile} from '../util/replace-file.ts';
 import {type Left} from './compose.ts';
@@ -32,38 +34,49 @@ import {nameProcess} from './process-name.ts';
 import {differenceOf, FORMAT, notTakenOver, OTHER_VERSION} from './reexec.ts';
 
 const ANCHOR_NAME = 'hekafsd-anchor';
-/** A hekafsd that dies sooner after a takeover may have died of a request that the next one would get, too. */
+/**
+ * A hekafsd that dies sooner than this after a takeover may have crashed on a request that the next one would also
+ * receive.
+ */
 export const SETTLED_AFTER_MS = 2000;
 const ATTEMPTS_MAX = 3;
-/** The anchor closes descriptors of the private mount when it ends, which may take long while a server is away. */
+/** An exiting state holder closes descriptors of the private mount, which can be slow while a server is down. */
 const END_LIMIT_MS = 2000;
 const LOCK_LIMIT_MS = 20_000;
 const POLL_MS = 5;
 
-/** `anchor.json`. Later versions must keep `hekafsd`, `anchor` and `places.session.connection`: by them any version ends the mount. */
+/**
+ * The content of `anchor.json`. Later versions must keep `hekafsd`, `anchor` and `places.session.connection`, which
+ * any version needs to abort the mount.
+ */
 interface AnchorNote {
-	/** What `--check-config` would have printed. */
-	readonly settings: string;
-	/** Digest of the program that has laid out the memory. */
+	/** The settings in force. Earlier versions stored a text here. */
+	readonly settings: readonly Setting[] | string;
+	/** The digest of the binary that defines the memory layout. */
 	readonly program: string;
-	/** In place of the memory, if that hekafsd has ended in order to start again: `left` has the form with that number. */
+	/** After an orderly handover, `left` replaces the memory as the source of state, and this is its format version. */
 	readonly format?: number;
 	readonly left?: Left;
-	/** With `left`: the process that looks after the anchor. A reload leaves it as a child that nobody else would wait for. */
+	/**
+	 * With `left`: the crash monitor's process. After a reload it is still a child of this process, which must reap it.
+	 */
 	readonly guard?: ProcessIdentity | undefined;
 	readonly hekafsd: ProcessIdentity;
 	readonly anchor: ProcessIdentity;
 	readonly places: OverlayPlaces;
-	/** Of the private mount that this hekafsd has taken over; 0: none. Its handles have that number before its tables name a mount. */
+	/**
+	 * The generation of the inherited private mount; 0 if none. Handles carry this number before the tables refer to a
+	 * mount.
+	 */
 	readonly generation: number;
 	readonly locks: InstanceLocks;
-	/** How many hekafsds in a row, up to this one, have taken over and have not settled. */
+	/** The number of consecutive takeovers, including this one, that did not last STABLE_AFTER_MS. */
 	readonly attempts: number;
 }
 
 const noteIn = (run: string): string => path.join(run, 'anchor.json');
 
-/** @returns undefined when there is no anchor */
+/** Reads the record; undefined if it is missing or its state holder is not running. */
 const readNote = (file: string): AnchorNote | undefined => {
 	let note: AnchorNote;
 	try {
@@ -71,7 +84,7 @@ const readNote = (file: string): AnchorNote | undefined => {
 	} catch {
 		return undefined;
 	}
-	// The file may be from before a boot, and services get much the same numbers and start times at each boot.
+	// Check the name too: the file may predate a reboot, and services get similar PIDs and start times on each boot.
 	const isAnchor = readOrNothing(`/proc/${note.anchor.pid}/comm`).trim() === ANCHOR_NAME;
 	return isAnchor && isRunning(note.anchor) ? note : undefined;
 };
@@ -80,8 +93,9 @@ const processesOf = ({hekafsd, anchor, guard}: AnchorNote): readonly ProcessIden
 	hekafsd.pid === process.pid && guard !== undefined ? [anchor, guard] : [anchor];
 
 /**
- * Takes the flock of the note. The anchor of a hekafsd that was killed while it took over has it until its guard has looked.
- * @returns false when that takes too long
+ * Takes the flock on the record. If a hekafsd was killed during its takeover, its state holder has the lock until the
+ * crash monitor notices.
+ * @returns false on timeout.
  */
 const takeLock = async (note: number): Promise<boolean> => {
 	const endMs = performance.now() + LOCK_LIMIT_MS;
@@ -92,10 +106,10 @@ const takeLock = async (note: number): Promise<boolean> => {
 	return true;
 };
 
-/** The names of shared modules in it are digests of their content (scripts/bundle.sh). */
+/** Hashing one file suffices, because it imports shared modules by their content digests (scripts/bundle.sh). */
 const digest = (): string => createHash('sha256').update(readFileSync(OVERLAY_PROGRAM)).digest('hex');
 
-/** @returns why it can't be taken over, in words */
+/** Recovers the handover state from a crashed process's memory, or returns the reason why that is impossible. */
 const readKilled = ({program, places, generation}: AnchorNote, remains: Remains): Left | string => {
 	if (program !== digest()) return OTHER_VERSION;
 	const killed = overlayOfKilled(remains, places);
@@ -111,10 +125,13 @@ const readKilled = ({program, places, generation}: AnchorNote, remains: Remains)
 	};
 };
 
-/** Takes tables, descriptors and the locks of the directories from the anchor. @returns why that is not possible, in words */
-const takeFrom = (note: AnchorNote, settings: string): Left | string => {
+/**
+ * Takes the tables, descriptors and directory locks from the state holder, or returns the reason why that is
+ * impossible.
+ */
+const takeFrom = (note: AnchorNote, settings: readonly Setting[]): Left | string => {
 	const {format, left: noted} = note;
-	if (noted !== undefined && format !== FORMAT) return OTHER_VERSION;
+	if (typeof note.settings === 'string' || (noted !== undefined && format !== FORMAT)) return OTHER_VERSION;
 	const difference = differenceOf(note.settings, settings);
 	if (difference !== undefined) return difference;
 	using remains = new Remains(note.anchor.pid);
@@ -127,65 +144,68 @@ const takeFrom = (note: AnchorNote, settings: string): Left | string => {
 	return left;
 };
 
-/** When memory runs out, the kernel ends all processes that share the memory of its victim, and so the anchor, too. */
+/** The OOM killer kills all processes that share its victim's memory, which would include the state holder. */
 const exemptFromOomKiller = (): void => {
 	try {
 		writeFileSync('/proc/self/oom_score_adj', '-1000');
 	} catch {
-		// In a container without CAP_SYS_RESOURCE the mount is lost then.
+		// Not permitted in a container without CAP_SYS_RESOURCE. An OOM kill then loses the mount.
 	}
 };
 
 interface AnchorageOptions {
 	/** The directory of `--run`. */
 	readonly run: string;
-	/** What `--check-config` would print. */
-	readonly settings: string;
+	/** The settings in force. */
+	readonly settings: readonly Setting[];
 	readonly launcher: Launcher;
-	/** As in `Guarded`. */
+	/** See `CrashMonitorTarget.next`. */
 	readonly next: readonly string[] | undefined;
 	readonly log: (text: string) => void;
 }
 
-/** The anchor of this hekafsd, and that of the one before until this one has its own. */
+/** Manages this daemon's state holder, and the previous daemon's until it is replaced. */
 export class Anchorage {
 	readonly #o: AnchorageOptions;
-	/** Names the anchor of this hekafsd. */
+	/** Describes this daemon's state holder. */
 	#note: AnchorNote | undefined;
-	/** The processes that the previous hekafsd has left: its anchor, and after a reload its guard. */
+	/** The processes left by the previous hekafsd: its state holder and, after a reload, its crash monitor. */
 	#former: readonly ProcessIdentity[] = [];
-	/** A descriptor whose flock holds off other hekafsds that would take over, too. */
+	/** A descriptor whose flock excludes concurrent takeovers. */
 	#lock: number | undefined;
-	/** As in `AnchorNote`. */
+	/** See `RecoveryRecord.attempts`. */
 	#attempts = 0;
 	#settling: NodeJS.Timeout | undefined;
 
 	constructor(options: AnchorageOptions) {
 		this.#o = options;
-		// Else the mount would outlive this process although it ends on purpose.
+		// Otherwise the mount would outlive a deliberate exit.
 		process.on('exit', () => this.end());
 	}
 
-	/** To be called first of all after a reload (ADR-0080): the former program's anchor is still there. */
+	/**
+	 * Registers the state holder from before the re-exec, which is still running. Call this first after a reload
+	 * (ADR-0080).
+	 */
 	inherit(): void {
 		const note = readNote(noteIn(this.#o.run));
 		if (note?.hekafsd.pid === process.pid) this.#former = processesOf(note);
 	}
 
 	/**
-	 * Takes over from a hekafsd that was killed, or has ended in order to start again. Its anchor ends with `begin`. To be called before this
-	 * one takes its directories.
-	 * @returns undefined when there is none, or none that can be taken over: then its mount is dead
+	 * Takes over from a hekafsd that was killed, or that exited for a restart. Its state holder keeps running until
+	 * `startHolder`. Call this before locking the run and state directories.
+	 * @returns undefined if there is nothing to take over, or the takeover failed; the old mount is then aborted.
 	 */
 	async take(mountpoint: string): Promise<Left | undefined> {
 		const file = noteIn(this.#o.run);
 		const note = readNote(file);
 		if (note === undefined) return undefined;
-		// After a reload from a version whose form this one does not know.
+		// The record is this process's own after a reload from a version with an unknown handover format.
 		const isOwn = note.hekafsd.pid === process.pid;
 		if (!isOwn && !hasEnded(note.hekafsd)) return undefined;
 		const lock = (this.#lock = openSync(file, 'r+'));
-		// Another one is just taking over, or has: the locks of the directories say who.
+		// Another hekafsd is taking over or already has. The directory locks decide which one runs.
 		if (!(await takeLock(lock)) || readNote(file)?.anchor.pid !== note.anchor.pid) {
 			this.#unlock();
 			return undefined;
@@ -195,7 +215,7 @@ export class Anchorage {
 		if (connectionAt(resolveMountpoint(mountpoint)) === connection) {
 			const left = isOwn ? undefined : this.#attempt(note, lock);
 			if (left !== undefined) return left;
-			// This process may have the device by now.
+			// Abort explicitly, because this process may already hold a descriptor of the device.
 			const control = new FuseConnection(connection);
 			control.abort();
 			control.close();
@@ -205,13 +225,17 @@ export class Anchorage {
 		return undefined;
 	}
 
-	/** @param file a descriptor of the note. @returns undefined when the mount is to be given up; the log says why */
+	/**
+	 * Attempts the takeover, and logs the outcome.
+	 * @param file A descriptor of the record.
+	 * @returns undefined if the mount must be abandoned.
+	 */
 	#attempt(note: AnchorNote, file: number): Left | undefined {
-		let left: Left | string = `${note.attempts} have tried, and died soon`;
+		let left: Left | string = `the last ${note.attempts} takeovers crashed`;
 		this.#attempts = note.attempts + 1;
 		try {
 			if (note.attempts < ATTEMPTS_MAX) {
-				// In place, since the file is locked; one digit takes the place of another.
+				// Write in place, since the file is locked. Only one digit changes.
 				writeSync(file, JSON.stringify({...note, attempts: this.#attempts}), 0);
 				left = takeFrom(note, this.#o.settings);
 			}
@@ -222,29 +246,32 @@ export class Anchorage {
 			this.#o.log(notTakenOver(left));
 			return undefined;
 		}
-		this.#o.log(`taking over from the hekafsd that ${left.wasKilled ? 'was killed' : 'has made room'}`);
+		this.#o.log(
+			`taking over from the hekafsd that ${left.wasKilled ? 'was killed' : 'exited for a restart'}`,
+		);
 		return left;
 	}
 
-	/** An orderly end would take the mount along. */
+	/** Dies by SIGKILL, because an orderly exit would unmount. */
 	readonly #crash = (error: Error): void => {
 		this.#o.log(`BUG: ${error.stack ?? error.message}`);
 		process.kill(process.pid, 'SIGKILL');
 	};
 
 	/**
-	 * From now on the next hekafsd can take over if this one is killed. To be called before requests are served that another one has left.
-	 * @param generation as in `AnchorNote`
-	 * @returns settles when nothing of the former one is left, such as its sockets
+	 * Starts this daemon's state holder and kills the previous one. From then on, the next hekafsd can take over after a
+	 * crash. Call this before serving any inherited request.
+	 * @param generation See `RecoveryRecord.generation`.
+	 * @returns Resolves when the previous daemon's resources, such as its sockets, are released.
 	 */
 	async begin(places: OverlayPlaces, generation: number): Promise<void> {
 		const {settings, launcher, next, log} = this.#o;
 		const program = digest();
-		// An anchor has the name and the arguments of the process that makes it.
+		// The state holder inherits its name and arguments from this process.
 		nameProcess(ANCHOR_NAME);
 		const pid = dropAnchor();
 		nameProcess('hekafsd');
-		if (pid < 0) log(`no process keeps what is open if hekafsd is killed: ${errnoName(pid)}`);
+		if (pid < 0) log(`crash recovery is disabled: cannot start the state holder: ${errnoName(pid)}`);
 		else {
 			const processes = {hekafsd: identityOf(process.pid), anchor: identityOf(pid)};
 			const note = {
@@ -261,11 +288,11 @@ export class Anchorage {
 			process.on('uncaughtException', this.#crash);
 			if (this.#write({})) exemptFromOomKiller();
 		}
-		// Before anything is served: its memory would be outdated.
+		// Kill the previous holder before serving, which would make its memory stale.
 		await this.#endFormer();
 	}
 
-	/** To be called when this hekafsd serves. If it lives on for a moment, the next crash counts as the first. */
+	/** Resets the takeover count once this daemon has run for STABLE_AFTER_MS. Call this when it starts serving. */
 	settle(): void {
 		this.#settling = setTimeout(() => {
 			this.#attempts = 0;
@@ -273,7 +300,10 @@ export class Anchorage {
 		}, SETTLED_AFTER_MS).unref();
 	}
 
-	/** Notes what the next hekafsd takes over in place of this one's memory. @returns false when there is no anchor, or no room for that */
+	/**
+	 * Stores the handover state in the record, for the next hekafsd to use instead of this one's memory.
+	 * @returns false if there is no state holder, or the record cannot be written.
+	 */
 	leave(left: Left): boolean {
 		clearTimeout(this.#settling);
 		const {pid} = this.#o.launcher;
@@ -285,7 +315,7 @@ export class Anchorage {
 		});
 	}
 
-	/** To be called now and then: somebody may have ended the anchor. */
+	/** Restarts the state holder if it was killed. Call this periodically. */
 	renew(): void {
 		const note = this.#note;
 		if (note === undefined || isRunning(note.anchor)) return;
@@ -293,20 +323,20 @@ export class Anchorage {
 		void this.begin(note.places, note.generation);
 	}
 
-	/** @returns false when that is not possible; then there is no anchor any more, since nobody could find it */
+	/** Updates the record. On failure, returns false and kills the state holder, which no process could find. */
 	#write(changes: Partial<AnchorNote>): boolean {
 		if (this.#note === undefined) return false;
 		try {
 			replaceFile(noteIn(this.#o.run), JSON.stringify({...this.#note, ...changes}));
 			return true;
 		} catch (error) {
-			this.#o.log(`nobody can take over if hekafsd is killed: ${describeError(error)}`);
+			this.#o.log(`crash recovery is disabled: ${describeError(error)}`);
 			this.#endOwn();
 			return false;
 		}
 	}
 
-	/** To be called before this process ends on purpose. */
+	/** Kills all state holders. Call this before a deliberate exit. */
 	end(): void {
 		this.#endOwn();
 		for (const {pid} of this.#former.filter(isRunning)) weighAnchor(pid, true);
@@ -322,7 +352,7 @@ export class Anchorage {
 		try {
 			rmSync(noteIn(this.#o.run), {force: true});
 		} catch {
-			// On a disk that has become read-only it stays, and names no process.
+			// On a read-only disk the record stays, which is harmless because its process is gone.
 		}
 	}
 
@@ -331,10 +361,10 @@ export class Anchorage {
 		this.#former = [];
 		if (former.length > 0) {
 			try {
-				// hfs_config, if it is asking over the former one's socket, is cut off now. It asks again when this file is new.
+				// This disconnects any hfs_config that uses the previous daemon's socket. It retries if this file is new.
 				writeFileSync(leftIn(this.#o.run), '', {mode: 0o600});
 			} catch {
-				// The disk is full: then the command fails.
+				// The disk is full, so that command fails instead.
 			}
 			const endMs = performance.now() + END_LIMIT_MS;
 			for (;;) {

@@ -1,6 +1,6 @@
 /**
- * The daemon of a node: reads its settings, checks the machine, runs until a signal or the end of the mount, and informs the process that
- * has started it.
+ * The daemon's main function: reads the settings, checks the machine, reports readiness to its parent, and runs until
+ * a signal arrives or the mount ends.
  */
 import {spawn} from 'node:child_process';
 import {accessSync, constants, mkdirSync, openSync} from 'node:fs';
@@ -18,6 +18,7 @@ import {sendDatagram} from '../posix/sockets.ts';
 import {runThrough} from '../subprocess/command.ts';
 import {confineThrough} from '../subprocess/sandbox.ts';
 import {Launcher} from '../subprocess/launcher.ts';
+import {type Setting} from '../settings/config-sources.ts';
 import {type DaemonConfig, readSettings, settingsText} from '../settings/config.ts';
 import {untilSignal} from '../util/until-signal.ts';
 import {Anchorage} from './crash-recovery.ts';
@@ -29,14 +30,14 @@ import {STOP_DEADLINE_MS} from './shutdown.ts';
 import {ownCommand, takeLeft} from './reexec.ts';
 
 /**
- * Checks what hekafsd needs of the machine, before anything is touched.
+ * Checks for root and /dev/fuse before anything is changed.
  * @throws HekafsError HEKAFS_NOT_ROOT or HEKAFS_NO_FUSE
  */
 const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 	if (process.geteuid?.() !== 0) {
 		throw new HekafsError(
 			'HEKAFS_NOT_ROOT',
-			'hekafsd must run as root: it mounts filesystems and keeps files for all users',
+			'hekafsd must run as root to mount filesystems and store files for all users',
 			{
 				remedy: 'Start it with sudo.',
 			},
@@ -45,7 +46,7 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 	try {
 		accessSync(fuseDevice, constants.R_OK | constants.W_OK);
 	} catch (error) {
-		throw new HekafsError('HEKAFS_NO_FUSE', `${fuseDevice} can't be opened`, {
+		throw new HekafsError('HEKAFS_NO_FUSE', `cannot open ${fuseDevice}`, {
 			cause: error,
 			remedy:
 				'Load the kernel module with: modprobe fuse. In a container, pass the device in (--device /dev/fuse --cap-add SYS_ADMIN).',
@@ -54,33 +55,33 @@ const checkEnvironment = (fuseDevice = '/dev/fuse'): void => {
 };
 
 /**
- * Informs the service manager that started hekafsd, by the protocol of sd_notify(3): datagrams of `NAME=value` lines to the socket in
- * NOTIFY_SOCKET, and a keep-alive twice per WATCHDOG_USEC. Does nothing without these variables.
+ * Notifies the service manager with the protocol of sd_notify(3): datagrams of `NAME=value` lines to NOTIFY_SOCKET,
+ * and a keep-alive twice per WATCHDOG_USEC. Does nothing without these variables.
  */
 interface ServiceManager {
-	/** The keep-alives begin. */
+	/** Starts sending keep-alives. */
 	alive(): void;
-	/** The overlay is mounted. */
+	/** Reports that the overlay is mounted. */
 	ready(status: string): void;
-	/** hekafsd is stopping. */
+	/** Reports that hekafsd is stopping. */
 	stopping(): void;
 }
 
 const silent = (): void => undefined;
 
-/** Datagrams that can't be sent are logged once: a manager that restarts hekafsd because some were lost would do harm. */
+/** A send failure is logged once per outage, to explain a harmful restart that lost keep-alives may cause. */
 const serviceManager = (environment: NodeJS.ProcessEnv, log: (text: string) => void): ServiceManager => {
 	const socket = environment['NOTIFY_SOCKET'] ?? '';
 	if (socket === '') return {alive: silent, ready: silent, stopping: silent};
 	let failed = false;
 	const tell = (...lines: readonly string[]): void => {
 		const sent = sendDatagram(socket, lines.join('\n'));
-		if (sent < 0 && !failed) log(`the service manager can't be told (${socket}: errno ${-sent})`);
+		if (sent < 0 && !failed) log(`cannot notify the service manager at ${socket}: errno ${-sent}`);
 		failed = sent < 0;
 	};
 	const alive = (): void => {
 		const limitUs = Number(environment['WATCHDOG_USEC']);
-		// The variable may have been inherited from a parent that was watched itself.
+		// The variable may have been inherited from a supervised parent.
 		const ours = [undefined, '', String(process.pid)].includes(environment['WATCHDOG_PID']);
 		if (!ours || !Number.isFinite(limitUs) || limitUs <= 0) return;
 		const keepAlive = (): void => tell('WATCHDOG=1');
@@ -90,7 +91,7 @@ const serviceManager = (environment: NodeJS.ProcessEnv, log: (text: string) => v
 	return {
 		alive,
 		ready: status => tell('READY=1', `STATUS=${status}`, `MAINPID=${process.pid}`),
-		// The keep-alives go on: hekafsd itself ends a stop that hangs, and so does TimeoutStopSec.
+		// Keep-alives continue: a hung shutdown is ended by hekafsd's own deadline, or by TimeoutStopSec.
 		stopping: () => tell('STOPPING=1'),
 	};
 };
@@ -102,16 +103,16 @@ type ChildMessage =
 const isChildMessage = (value: unknown): value is ChildMessage =>
 	typeof value === 'object' && value !== null && 'kind' in value && 'text' in value;
 
-/** In the environment of a hekafsd in the background: no service manager starts the next one when it is killed. */
+/** Set in the environment of a daemonized hekafsd, which no service manager restarts after a crash. */
 const DAEMONIZED = 'HEKAFS_DAEMONIZED';
 
 /**
- * `--daemonize`: runs hekafsd again as a detached child and waits until it says that the overlay is mounted.
- * @param args the arguments without `--daemonize`
- * @param logDirectory where the child's output goes (hekafsd.log)
- * @param sameGroup the child stays in our process group: autofs lets only the group of the process that automounts pass to the
- *   mount point; for all others even mount(2) waits until it is mounted
- * @returns the exit code for the parent
+ * Implements `--daemonize`: runs hekafsd as a detached child, and waits until it reports that the overlay is mounted.
+ * @param args The arguments without `--daemonize`.
+ * @param logDirectory The directory of hekafsd.log, which receives the child's output.
+ * @param sameGroup Keeps the child in this process group. autofs lets only the automounter's group access the mount
+ *   point; for all others even mount(2) blocks until it is mounted.
+ * @returns The exit code for the parent.
  */
 const daemonize = async (
 	args: readonly string[],
@@ -138,14 +139,14 @@ const daemonize = async (
 			resolve(EXIT.ok);
 		});
 		child.on('error', error => {
-			process.stderr.write(`hekafsd: can't start itself in the background: ${error.message}\n`);
+			process.stderr.write(`hekafsd: cannot start in the background: ${error.message}\n`);
 			resolve(EXIT.failure);
 		});
 		child.on('exit', code => resolve(code ?? EXIT.failure));
 	});
 };
 
-/** Informs the parent, if there is one that listens. */
+/** Sends a message to the `--daemonize` parent, if it is still connected. */
 const tellParent = (message: ChildMessage): void => {
 	if (process.send !== undefined && process.connected) process.send(message, () => undefined);
 };
@@ -167,9 +168,9 @@ const hooksIn = async ({plugins, state, mountpoint}: DaemonConfig): Promise<Hook
 };
 
 /**
- * `--check-config` of the folder of plugins: loads each validator once and reads each hook, as the daemon would.
- * @returns a line for each plugin that can be used
- * @throws HekafsError HEKAFS_USAGE, a line for each that can not
+ * Loads each validator and reads each hook as the daemon would, for `--check-config`.
+ * @returns One line per plugin.
+ * @throws HekafsError HEKAFS_USAGE with one line per invalid plugin.
  */
 const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	const {plugins: directory, validatorTimeoutMs: limitMs, validatorUser: user} = config;
@@ -182,8 +183,8 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 	if (problems.length > 0)
 		throw new HekafsError(
 			'HEKAFS_USAGE',
-			`plugins in ${directory} can't be used:\n${problems.map(({name, problem}) => `  ${name}: ${problem}`).join('\n')}`,
-			{remedy: 'Repair them, or move them out of the folder; docs/PLUGINS.md says how they are made.'},
+			`invalid plugins in ${directory}:\n${problems.map(({name, problem}) => `  ${name}: ${problem}`).join('\n')}`,
+			{remedy: 'Fix them, or move them out of the directory. See docs/PLUGINS.md.'},
 		);
 	const lineOf =
 		(kind: string) =>
@@ -194,7 +195,7 @@ const checkPlugins = async (config: DaemonConfig): Promise<string> => {
 
 const log = logToStderr(process.env);
 
-/** How often unused memory is given back. (ADR-0046) */
+/** How often unused memory is returned to the kernel (ADR-0046). */
 const TRIM_EVERY_MS = 120_000;
 
 const trimMemory = (): void => {
@@ -202,23 +203,25 @@ const trimMemory = (): void => {
 	leaveProgramPages();
 };
 
-/** Logs limits of the kernel at the start: when it ends a mount because of them, no admin would think of them. */
+/**
+ * Logs the kernel's FUSE request timeouts at startup, since an admin would not suspect them when a mount is aborted.
+ */
 const tellTimeLimits = ({backend}: DaemonConfig): void => {
 	for (const text of timeLimitTexts(readRequestLimits(), backend.kind))
 		log(`${text}; to lift it: ${LIFT_TIME_LIMITS}, then stop hekafsd and start it`);
 };
 
-const run = async (config: DaemonConfig, settings: string): Promise<number> => {
+const run = async (config: DaemonConfig, settings: readonly Setting[]): Promise<number> => {
 	checkEnvironment();
 	nameProcess('hekafsd');
-	// A line that can't be logged, as on a full disk, is dropped. Node would end the process instead.
+	// Drop lines that cannot be logged, as on a full disk. By default Node.js would exit.
 	for (const stream of [process.stdout, process.stderr]) stream.on('error', () => undefined);
-	// Before anything is mounted: a signal that ended the process during the start would leave a dead mount.
+	// Handle signals before mounting: being killed during startup would leave a dead mount.
 	const signalled = untilSignal();
-	// Before any program is started, which would get its files.
+	// Load the handover before starting any subprocess, which would inherit its descriptors.
 	const renewed = takeLeft(log);
 	using launcher = new Launcher();
-	// After that, since programs that hekafsd starts itself would get the files for a moment.
+	// Recover after starting the launcher, because that fork would briefly hold the recovered descriptors.
 	const next = process.env[DAEMONIZED] === undefined ? undefined : ownCommand();
 	const anchorage = new Anchorage({run: config.run, settings, launcher, next, log});
 	if (renewed !== undefined) anchorage.inherit();
@@ -228,7 +231,8 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	runThrough(launcher.run);
 	confineThrough(launcher.confine);
 	const manager = serviceManager(process.env, problem => process.stderr.write(`hekafsd: ${problem}\n`));
-	// The last one was sent by the hekafsd before.
+	// After a reload, keep-alives must resume at once: the watchdog has been running since the previous daemon's last
+	// one.
 	if (renewed !== undefined) manager.alive();
 	const onMounted = anchorage.begin.bind(anchorage);
 	let daemon = await compose(config, renewal, onMounted, left);
@@ -246,7 +250,7 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	renewal.started(daemon);
 	let why = await Promise.race([signalled, daemon.closed]);
 	while (why === 'renamed') {
-		process.stderr.write('hekafsd: glusterd has given this machine its UUID; beginning anew with it\n');
+		process.stderr.write('hekafsd: glusterd has assigned this node a UUID; restarting to use it\n');
 		anchorage.end();
 		await daemon.stop();
 		daemon = await compose(config, renewal, onMounted);
@@ -262,15 +266,18 @@ const run = async (config: DaemonConfig, settings: string): Promise<number> => {
 	await daemon.stop();
 	clearTimeout(killer);
 	if (why === 'SIGTERM' || why === 'SIGINT') return EXIT.ok;
-	process.stderr.write(`hekafsd: ${config.mountpoint} was ${why} from outside; stopped\n`);
+	process.stderr.write(
+		`hekafsd: stopped because the mount on ${config.mountpoint} ${why === 'failed' ? 'failed' : `was ${why} externally`}\n`,
+	);
 	return EXIT.failure;
 };
 
 const main = async (): Promise<number> => {
-	const {config, settings, checkOnly} = readSettings(process.argv.slice(2), process.env);
+	const {config, settings, checkOnly, json} = readSettings(process.argv.slice(2), process.env);
 	if (checkOnly) {
-		process.stdout.write(settingsText(settings));
-		process.stdout.write(await checkPlugins(config));
+		process.stdout.write(json ? `${JSON.stringify({settings})}\n` : settingsText(settings));
+		const plugins = await checkPlugins(config);
+		if (!json) process.stdout.write(plugins);
 		return EXIT.ok;
 	}
 	if (config.daemonize) {
@@ -281,13 +288,13 @@ const main = async (): Promise<number> => {
 			findMount(config.mountpoint)?.type === 'autofs',
 		);
 	}
-	return run(config, settingsText(settings));
+	return run(config, settings);
 };
 
 limitExit();
 main().then(
 	code => {
-		// Not process.exit: its handlers join threads, and one may hang in a dead mount.
+		// Avoid process.exit: it joins all threads, and one may hang in a dead mount.
 		process.exitCode = code;
 		setTimeout(() => process.kill(process.pid, 'SIGKILL'), 2000).unref();
 	},

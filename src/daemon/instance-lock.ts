@@ -1,4 +1,4 @@
-/** Admits one hekafsd per run directory and per state directory, by a flock that ends with the process. */
+/** Allows only one hekafsd per run directory and per state directory, using a flock that ends with the process. */
 import {constants, ftruncateSync, mkdirSync, openSync, readFileSync, writeSync} from 'node:fs';
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
@@ -9,40 +9,47 @@ import {isNoSpace, noSpaceError} from '../util/replace-file.ts';
 const unusable = (file: string, error: unknown): HekafsError =>
 	isNoSpace(error)
 		? noSpaceError(file, error)
-		: new HekafsError('HEKAFS_STATE_UNREADABLE', `can't write ${file}`, {
+		: new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot write ${file}`, {
 				cause: error,
-				remedy: 'Name directories that root can write with --run and --state.',
+				remedy: 'Set --run and --state to directories that root can write to.',
 			});
 
-/** It only helps to name the process that holds the lock: hekafsd starts on a full disk, too, since the other servers may have room. */
+/**
+ * The PID is only informational, so a full disk is ignored: hekafsd must still start, since the other servers may have
+ * space.
+ */
 const writeNumber = (fd: number): void => {
 	try {
-		// Not emptied first, or there might be no room again.
+		// Overwrite before truncating: on a full disk, a freed block might not be available again.
 		ftruncateSync(fd, writeSync(fd, `${process.pid}\n`, 0));
 	} catch (error) {
 		if (!isNoSpace(error)) throw error;
 	}
 };
 
-/** Descriptors by file: a daemon that starts anew in the same process already has its locks. */
+/** Lock descriptors by file. A daemon that restarts within the same process already holds its locks. */
 const held = new Map<string, number>();
 
 /** The files that are locked, and the descriptors that hold the locks. */
 export type InstanceLocks = ReadonlyArray<readonly [file: string, fd: number]>;
 
+/** Lists the locks that this process holds, for a handover. */
 export const instanceLocks = (): InstanceLocks => [...held];
 
-/** Takes over a lock of the hekafsd before. @param fd of the same open file */
+/**
+ * Takes over a lock from the previous hekafsd.
+ * @param fd A descriptor for the open file that holds the lock.
+ */
 export const inheritInstanceLock = (file: string, fd: number): void => {
 	held.set(file, fd);
 	writeNumber(fd);
 };
 
 /**
- * Takes the lock of a directory, or refuses.
- * @param flag by which the directory was given
- * @returns the descriptor that holds it; closed by the end of the process
- * @throws HekafsError HEKAFS_ALREADY_RUNNING naming the process that holds it · HEKAFS_NO_SPACE · HEKAFS_STATE_UNREADABLE
+ * Creates and locks a directory. Idempotent within a process.
+ * @param flag The option that named the directory, for the error message.
+ * @returns The descriptor that holds the lock until the process exits.
+ * @throws HekafsError HEKAFS_ALREADY_RUNNING, which names the holder; HEKAFS_NO_SPACE; HEKAFS_STATE_UNREADABLE.
  */
 export const takeInstanceLock = (flag: '--run' | '--state', directory: string): number => {
 	const file = path.join(directory, 'hekafsd.pid');
@@ -55,10 +62,10 @@ export const takeInstanceLock = (flag: '--run' | '--state', directory: string): 
 			const holder = readFileSync(file, 'latin1').trim();
 			throw new HekafsError(
 				'HEKAFS_ALREADY_RUNNING',
-				`hekafsd runs already with ${flag} ${directory} (process ${holder})`,
+				`hekafsd is already running with ${flag} ${directory} (process ${holder})`,
 				{
 					remedy:
-						'See it with: hfs_config --run DIR status. A second one needs paths and ports of its own (--run --state --mountpoint --listen --brick-port).',
+						'Check it with: hfs_config --run DIR status. A second instance needs its own paths and ports (--run --state --mountpoint --listen --brick-port).',
 				},
 			);
 		}

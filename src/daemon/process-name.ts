@@ -1,5 +1,9 @@
-/** The name that other programs show for this process. */
+/** Sets the name under which this process appears in other tools. */
 import {writeFileSync} from 'node:fs';
 
-/** @param name at most 15 bytes; else ps, top, systemctl and our own journal show "node" or "MainThread" (proc(5), comm) */
+/**
+ * Sets the name that ps, top, systemctl and the HekaFS journal show instead of "node" or "MainThread". See
+ * proc_pid_comm(5).
+ * @param name At most 15 bytes.
+ */
 export const nameProcess = (name: string): void => writeFileSync('/proc/self/comm', name);

@@ -1,6 +1,6 @@
 /**
- * Replaces this hekafsd by the next one in the same process. execve(2) keeps the process number and the descriptors, so no user notices.
- * The state is handed over in a file. (ADR-0080)
+ * Replaces this hekafsd with a new one in the same process. execve(2) preserves the PID and the descriptors, so
+ * clients notice nothing. The remaining state is handed over in a file (ADR-0080).
  */
 import {readFileSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
 import {leftIn} from '../http/control.ts';
@@ -8,47 +8,54 @@ import {errnoName} from '../posix/errno.ts';
 import {execve, keepInExec} from '../posix/exec.ts';
 import {close} from '../posix/files.ts';
 import {descriptorsOf} from '../overlay/handover/saved-state.ts';
+import {type Setting} from '../settings/config-sources.ts';
 import {type Left} from './compose.ts';
 import {inheritInstanceLock, type InstanceLocks, instanceLocks} from './instance-lock.ts';
 
-/** Another number for another form of `Left`: a hekafsd takes nothing over that it does not know. */
+/**
+ * The version of the handover format. Increment it when `DaemonHandover` changes: hekafsd takes over only a format it
+ * knows.
+ */
 export const FORMAT = 3;
 const STANDARD_STREAMS = [0, 1, 2];
 
-export const OTHER_VERSION = 'it was of another version';
-/** A line for the log. */
+export const OTHER_VERSION = 'it was another version';
+/** Formats the log line for a failed takeover. */
 export const notTakenOver = (why: string): string =>
-	`can't take over from the hekafsd before: ${why}; open files and locks are lost, and the filesystem is mounted anew`;
+	`cannot take over from the previous hekafsd: ${why}; remounting, so open files and locks are lost`;
 
 /**
- * Settings that a reload can't change. The state for the next hekafsd lies at these places, and a new address could fail when it is too
- * late.
+ * Settings that a reload cannot change. The handover state lives at these paths, and a new listen address could fail
+ * when it is too late to go back.
  */
 const PLACES = ['mountpoint', 'backend', 'state', 'run', 'listen'];
 
-const valueOf = (settings: string, key: string): string | undefined =>
-	new RegExp(`^${key} +(.*?)  +`, 'm').exec(settings)?.[1];
+const valueOf = (settings: readonly Setting[], key: string): string | undefined =>
+	settings.find(setting => setting.key === key)?.text;
 
 /**
- * Whether a hekafsd with these settings can go on where another one stops.
- * @param before, after what `--check-config` prints
- * @returns why not
+ * Checks whether a hekafsd with the settings `after` can take over from one with the settings `before`.
+ * @returns A description of the first incompatible change; undefined if there is none.
  */
-export const differenceOf = (before: string, after: string): string | undefined => {
+export const differenceOf = (before: readonly Setting[], after: readonly Setting[]): string | undefined => {
 	const key = PLACES.find(each => valueOf(before, each) !== valueOf(after, each));
-	return key && `${key} is ${valueOf(after, key)} now, and was ${valueOf(before, key)}`;
+	return key && `${key} changed from ${valueOf(before, key)} to ${valueOf(after, key)}`;
 };
 
-/** `format` and `descriptors` never change their form. */
+/** The content of the handover file. `format` and `descriptors` must stay the same in all versions. */
 interface HandoverNote {
 	readonly format: number;
 	readonly descriptors: readonly number[];
 	readonly left: Left;
-	/** The anchor holds them, too, so they can't be taken anew. */
+	/** The state holder shares these locks, so they must be inherited rather than acquired again. */
 	readonly locks: InstanceLocks;
 }
 
-/** Notes what the next hekafsd has to know. @param run the directory of `--run`. Throws what writing the file throws */
+/**
+ * Writes the handover file, and makes its descriptors survive execve(2).
+ * @param run The directory of `--run`.
+ * @throws The system error if the file cannot be written.
+ */
 export const noteLeft = (run: string, left: Left): void => {
 	const locks = instanceLocks();
 	const descriptors = [...descriptorsOf(left.overlay), ...locks.map(([, fd]) => fd)];
@@ -60,17 +67,17 @@ export const noteLeft = (run: string, left: Left): void => {
 	process.env['HEKAFS_LEFT'] = file;
 };
 
-/** The command line of this hekafsd. */
+/** Returns the command line of this process. */
 export const ownCommand = (): readonly string[] => [
 	process.execPath,
 	...process.execArgv,
 	...process.argv.slice(1),
 ];
 
-/** Begins anew with the program as it is on the disk now. @returns only when that fails: why, in words */
+/** Executes the hekafsd that is now on disk. Returns only on failure, with the name of the errno. */
 export const beginAnew = (): string => errnoName(execve(process.execPath, ownCommand(), process.env));
 
-/** Takes the state that the previous hekafsd has left; undefined: there is none, or its format is unknown. */
+/** Loads the previous daemon's handover state, once. Returns undefined if there is none, or its format is unknown. */
 export const takeLeft = (log: (text: string) => void): Left | undefined => {
 	const file = process.env['HEKAFS_LEFT'];
 	delete process.env['HEKAFS_LEFT'];
@@ -83,7 +90,7 @@ export const takeLeft = (log: (text: string) => void): Left | undefined => {
 		return left;
 	}
 	log(notTakenOver(OTHER_VERSION));
-	// With the last descriptor of the device the mount ends, and is made anew.
+	// Closing the last descriptor of the device aborts the mount, which is then recreated.
 	for (const fd of descriptors) close(fd);
 	return undefined;
 };

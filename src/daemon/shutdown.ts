@@ -1,15 +1,16 @@
-/** Ends the parts of the daemon: all of them at the end, or those that a failed start has left. */
+/** Stops the daemon's components, at shutdown or after a failed start. */
 import {describeError} from '../errors.ts';
 
 /** Undoes the steps of a failed start in reverse order. (Node 20 lacks AsyncDisposableStack.) */
 export class Cleanup implements AsyncDisposable {
 	readonly #actions: Array<() => Promise<void> | void> = [];
 
+	/** Registers an action to run if the start fails. */
 	add(action: () => Promise<void> | void): void {
 		this.#actions.push(action);
 	}
 
-	/** The start has succeeded, so nothing is undone. */
+	/** Discards all actions, because the start succeeded. */
 	release(): void {
 		this.#actions.length = 0;
 	}
@@ -21,19 +22,19 @@ export class Cleanup implements AsyncDisposable {
 }
 
 /**
- * Parts that hang are left behind earlier. hekafsd ends itself after this time if its stop hangs nevertheless: sooner than systemd does
- * (TimeoutStopSec), and before `umount` gives up.
+ * hekafsd kills itself if its shutdown takes longer than this, although hung components are abandoned earlier. It is
+ * shorter than systemd's TimeoutStopSec, and than the time after which `umount` gives up.
  */
 export const STOP_DEADLINE_MS = 35_000;
 
-/** More than any part needs: glusterfs has 5 s to end by itself, then the kernel has 3 s to release it. */
+/** More than any component needs: glusterfs gets 5 s to exit, and then the kernel gets 3 s to release it. */
 const PART_LIMIT_MS = 9000;
 
 /**
- * Stops the parts one after the other. A part that fails or hangs does not keep the later ones from ending. Never rejects.
- * @param log gets a line for each part that did not end properly
- * @param parts their names and how to end them, in that order
- * @param limitMs for each part; one that hangs longer is left behind
+ * Stops components one at a time. One that fails or hangs does not block the others. Never rejects.
+ * @param log Receives a line for each component that did not stop cleanly.
+ * @param components The stop functions by name, in order.
+ * @param timeoutMs How long to wait for each component before abandoning it.
  */
 export const stopParts = async (
 	log: (text: string) => void,
@@ -43,7 +44,7 @@ export const stopParts = async (
 	for (const [name, stop] of Object.entries(parts)) {
 		let timer: NodeJS.Timeout | undefined;
 		const late = new Promise<string>(resolve => {
-			timer = setTimeout(resolve, limitMs, `it has not ended after ${limitMs} ms`);
+			timer = setTimeout(resolve, limitMs, `timed out after ${limitMs} ms`);
 		});
 		const ended = (async () => stop())().then(() => undefined, describeError);
 		const problem = await Promise.race([ended, late]);

@@ -191,6 +191,7 @@ interface DaemonSettings {
 	readonly settings: readonly Setting[];
 	/** Whether only the settings were asked for. */
 	readonly checkOnly: boolean;
+	readonly json: boolean;
 }
 
 /**
@@ -212,7 +213,8 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	const settings = applySources(program, given, environment);
 	const flags = program.opts<Flags>();
 	const config = fromFlags(flags, configFileOf(flags.config, environment).file);
-	return {config, settings, checkOnly: flags.checkConfig === true};
+	const json = flags.json === true;
+	return {config, settings, checkOnly: json || flags.checkConfig === true, json};
 };
 
 /** The settings in force, without their origins. See `readSettings`. */

@@ -56,6 +56,7 @@ export interface Flags {
 	validatorUser: string;
 	config?: string;
 	checkConfig?: true;
+	json?: true;
 }
 
 const EXAMPLES = `
@@ -171,4 +172,5 @@ export const daemonCommand = (): Command =>
 		.option('--foreground', 'stay in the foreground (the default)')
 		.option('--daemonize', 'go into the background once the overlay is mounted')
 		.addHelpText('after', EXAMPLES)
+		.option('--json', 'like --check-config, but print the settings as JSON')
 		.allowExcessArguments(false);

@@ -1,4 +1,4 @@
-/** Which node this is. */
+/** Tests how a node determines its UUID, and whether a state file belongs to it. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -22,25 +22,25 @@ const state: NodeState = {
 	retired: null,
 };
 
-test('a brick belongs to a server of the set; without one any name will do', t => {
+test('a state with a brick belongs to a server of its set, and one without to any node', t => {
 	t.true(isStateOf(uuidOf(1), state));
 	t.false(isStateOf(uuidOf(3), state));
 	t.true(isStateOf(uuidOf(3), {...state, brick: null}));
 	t.true(isStateOf(uuidOf(3), undefined));
 });
 
-test("a brick that was to join, or left, is its node's until it is put aside, whatever the set says", t => {
+test('the recorded node owns a joining or retired brick even if it is not in the set', t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const stateStore = new NodeStateStore(directory);
-	// The cast: setState uses no other port.
+	// The cast is safe because no other port is used.
 	const node = new Node(uuidOf(3), {stateStore, now: () => 0} as unknown as Ports);
 	node.setState(state);
 	t.true(isStateOf(uuidOf(3), stateStore.read()));
-	t.false(isStateOf(uuidOf(1), stateStore.read()), 'a server of the set, but another one');
+	t.false(isStateOf(uuidOf(1), stateStore.read()), 'a different server of the set');
 });
 
-test('a node that serves nothing takes the UUID that glusterd gets later; one that serves keeps its own', async t => {
+test("switches to glusterd's new UUID only if the node has no brick", async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-identity-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const places = {backend: {kind: 'gluster'}, glusterdDir: directory} as const;

@@ -1,30 +1,55 @@
-/** What the next hekafsd takes over, and what it leaves alone. */
+/** Tests the settings check and the handover file of a reload. */
 import test from 'ava';
 import {mkdtempSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import path from 'node:path';
 import {type Left} from '../../../src/daemon/compose.ts';
 import {differenceOf, noteLeft, takeLeft} from '../../../src/daemon/reexec.ts';
+import {readSettings} from '../../../src/settings/config.ts';
+import {type Setting} from '../../../src/settings/config-sources.ts';
 import {O, openat} from '../../../src/posix/files.ts';
 import {AT_FDCWD, cstring} from '../../../src/posix/libc.ts';
 import {descriptorsTo} from '../../support/descriptors.ts';
 
-const settings = (backend: string, history = '20'): string =>
-	`mountpoint  /etc/hekafs  default\nbackend     ${backend}  /etc/hekafs.conf\nstate  /s  default\nrun  /r  default\nhistory  ${history}  default\n`;
+const settings = (...args: string[]): readonly Setting[] =>
+	readSettings(['--config', '/dev/null', ...args], {}).settings;
 
-test('settings may change, the places where something lies may not', t => {
-	t.is(differenceOf(settings('gluster'), settings('gluster', '50')), undefined);
-	t.is(differenceOf(settings('gluster'), settings('/srv/a b')), 'backend is /srv/a b now, and was gluster');
+test('allows a reload if only tunable settings changed', t => {
+	t.is(differenceOf(settings(), settings('--workers', '7')), undefined);
 });
 
-test.serial('a hekafsd takes over what it knows; of anything else it closes the descriptors', t => {
-	const run = mkdtempSync(path.join(tmpdir(), 'hekafs-renewal-'));
+test('allows a reload if a path is unchanged but comes from another source', t => {
+	t.is(differenceOf(settings(), settings('--mountpoint', '/etc/hekafs')), undefined);
+});
+
+test('refuses a reload if the backend changed', t => {
+	t.is(
+		differenceOf(settings(), settings('--backend', 'local:/srv/a b')),
+		'backend changed from gluster to local:/srv/a b',
+	);
+});
+
+test('compares whole paths, even if they contain consecutive spaces', t => {
+	t.is(
+		differenceOf(settings('--state', '/srv/a  b'), settings('--state', '/srv/a  c')),
+		'state changed from /srv/a  b to /srv/a  c',
+	);
+});
+
+test('--json implies --check-config', t => {
+	t.like(readSettings(['--config', '/dev/null', '--json'], {}), {checkOnly: true, json: true});
+	t.like(readSettings(['--config', '/dev/null', '--check-config'], {}), {checkOnly: true, json: false});
+});
+
+test.serial('loads a handover in a known format, and closes the descriptors of an unknown one', t => {
+	const run = mkdtempSync(path.join(tmpdir(), 'hekafs-reload-'));
 	t.teardown(() => rmSync(run, {recursive: true}));
 	const file = path.join(run, 'left.json');
 	const held = path.join(run, 'held');
-	// Not by node:fs: Node would close the number once more when this thread ends, and another test file may have it by then.
+	// Avoid node:fs: Node.js would close the descriptor again when this thread exits, and another test file may have
+	// reused it.
 	const fd = openat(AT_FDCWD, cstring(held), O.CREAT | O.WRONLY | O.CLOEXEC, 0o600);
-	// The cast: these are the parts that name descriptors.
+	// The cast omits the fields that hold no descriptors.
 	const left = {overlay: {session: {fd}, handles: [{fd: -1}], staged: []}} as unknown as Left;
 
 	const said: string[] = [];
@@ -34,12 +59,12 @@ test.serial('a hekafsd takes over what it knows; of anything else it closes the 
 	noteLeft(run, left);
 	t.deepEqual(take(), left);
 	t.is(statSync(file).size, 0);
-	t.is(take(), undefined, 'once');
+	t.is(take(), undefined, 'the handover is loaded only once');
 
 	noteLeft(run, left);
 	writeFileSync(file, JSON.stringify({...JSON.parse(readFileSync(file, 'utf8')), format: 1e9}));
 	t.is(descriptorsTo(held), 1);
 	t.is(take(), undefined);
 	t.is(descriptorsTo(held), 0);
-	t.regex(said.join(), /^can't take over .*another version/);
+	t.regex(said.join(), /^cannot take over .*another version/);
 });

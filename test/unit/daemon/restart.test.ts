@@ -1,8 +1,8 @@
-/** Whether systemd ends hekafsd only to start it again. */
+/** Tests the detection of a restart by systemd. */
 import test from 'ava';
 import {isRestartAmong, unitIn} from '../../../src/daemon/reload.ts';
 
-test('the job of the unit says what comes after the end', t => {
+test('distinguishes a restart job from a stop job', t => {
 	t.true(isRestartAmong('1817 hekafsd.service restart running\n'));
 	t.false(isRestartAmong('1817 hekafsd.service stop running\n'));
 	t.false(isRestartAmong('1817 restart.service stop running\n'));
@@ -10,7 +10,7 @@ test('the job of the unit says what comes after the end', t => {
 	t.false(isRestartAmong(''));
 });
 
-test('the unit is the last part of the control group', t => {
+test('finds the service unit in the cgroup path', t => {
 	t.is(unitIn('0::/system.slice/hekafsd.service\n'), 'hekafsd.service');
 	t.is(unitIn('12:pids:/\n1:name=systemd:/system.slice/hekafsd.service\n0::/\n'), 'hekafsd.service');
 	t.is(unitIn('0::/user.slice/user-0.slice/session-1.scope\n'), undefined);

@@ -2,7 +2,7 @@ import {readFileSync} from 'node:fs';
 import test from 'ava';
 import {STOP_DEADLINE_MS, stopParts} from '../../../src/daemon/shutdown.ts';
 
-test('parts end in their order; one that fails and one that hangs are told, and hold up no other', async t => {
+test('stops components in order, and logs and skips those that fail or hang', async t => {
 	const ended: string[] = [];
 	const told: string[] = [];
 	await stopParts(
@@ -22,7 +22,7 @@ test('parts end in their order; one that fails and one that hangs are told, and 
 	t.is(told.length, 3);
 	t.regex(
 		told.join('\n'),
-		/^stopping fails: .*no\nstopping throws: .*not at all\nstopping hangs: it has not ended after 50 ms$/s,
+		/^stopping fails: .*no\nstopping throws: .*not at all\nstopping hangs: timed out after 50 ms$/s,
 	);
 });
 
@@ -30,7 +30,7 @@ const read = (path: string): string => readFileSync(new URL(`../../../../${path}
 const UNIT = 'packaging/systemd/hekafsd.service';
 const UMOUNT = 'packaging/umount.fuse.hekafs';
 
-test('whoever ends hekafsd waits longer than it may take to end itself', t => {
+test('every script and unit that stops hekafsd waits longer than its shutdown deadline', t => {
 	const limits: ReadonlyArray<readonly [string, RegExp]> = [
 		[UNIT, /^TimeoutStopSec=(\d+)$/m],
 		[UMOUNT, /^readonly LIMIT_S=(\d+)$/m],
