@@ -26,25 +26,25 @@ const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 	[
 		'unbounded object allocation',
 		'const a = []; for (;;) a.push({a, b: String(Math.random())});',
-		/it was ended by SIG|took longer/,
+		/killed by SIG|took longer/,
 	],
 	[
 		'unbounded buffer allocation',
 		'const a = []; for (;;) a.push(Buffer.alloc(1 << 26, 1));',
-		/allocation failed|Failed to allocate|took longer|it was ended/,
+		/allocation failed|Failed to allocate|took longer|killed by/,
 	],
-	['an exit', 'process.exit(0)', /it ended with exit code 0/],
-	['a crash', 'process.abort()', /it was ended by SIGABRT/],
+	['an exit', 'process.exit(0)', /exited with code 0/],
+	['a crash', 'process.abort()', /killed by SIGABRT/],
 	[
 		'an uncaught exception',
 		'setTimeout(() => { throw new Error("late"); }); await new Promise(() => 0)',
-		/it ended with exit code 1.*late/,
+		/exited with code 1.*late/,
 	],
 	['something of its own', 'process.send("hello")', /it sent something of its own/],
 	[
 		'unbounded output',
 		'for (;;) process.stdout.write("x".repeat(65536))',
-		/took longer|it ended|it was ended/,
+		/took longer|exited with|killed by/,
 	],
 ];
 
@@ -180,7 +180,7 @@ nativeTest(NEEDS, '--validator-failure accept commits content when the validator
 	const running = await daemon.start({...folder.flags, '--validator-failure': 'accept'});
 	t.is((await write(daemon, 'x.txt', 'good')).exitCode, 0);
 	t.is((await write(daemon, 'x.txt', 'bad')).exitCode, 1);
-	await untilSaid(running, 'validator exits.mjs failed: it ended with exit code 3');
+	await untilSaid(running, 'validator exits.mjs failed: exited with code 3');
 	t.is((await daemon.shell('cat "$1"/x.txt')).stdout, 'good\n');
 });
 

@@ -196,6 +196,7 @@ interface DaemonSettings {
 	readonly settings: readonly Setting[];
 	/** Whether `--check-config` was given. */
 	readonly checkOnly: boolean;
+	readonly json: boolean;
 }
 
 /**
@@ -218,7 +219,8 @@ export const readSettings = (args: readonly string[], environment: NodeJS.Proces
 	const settings = applySources(program, given, environment);
 	const flags = program.opts<Flags>();
 	const config = fromFlags(flags, configFileOf(flags.config, environment).file);
-	return {config, settings, checkOnly: flags.checkConfig === true};
+	const json = flags.json === true;
+	return {config, settings, checkOnly: json || flags.checkConfig === true, json};
 };
 
 /** Like `readSettings`, but returns only the effective values. */

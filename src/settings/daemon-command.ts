@@ -59,6 +59,7 @@ export interface Flags {
 	validatorUser: string;
 	config?: string;
 	checkConfig?: true;
+	json?: true;
 }
 
 const EXAMPLES = `
@@ -206,4 +207,5 @@ export const daemonCommand = (): Command =>
 		.option('--foreground', 'run in the foreground (the default)')
 		.option('--daemonize', 'run in the background once the filesystem is mounted')
 		.addHelpText('after', EXAMPLES)
+		.option('--json', 'like --check-config, but print the settings as JSON')
 		.allowExcessArguments(false);

@@ -107,7 +107,7 @@ test('closes the connection when a response exceeds the size limit', async t => 
 	});
 	t.regex(
 		problem(await ask(port, {timeoutMs: 30_000})),
-		/^invalid: .*the answer has more than 262144 bytes$/,
+		/^invalid: .*the response has more than 262144 bytes$/,
 	);
 	await done;
 	t.true(sent < 64 * 1024 * 1024);
