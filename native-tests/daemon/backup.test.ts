@@ -52,7 +52,7 @@ nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', a
 	const dry = await daemon.hfs('restore', file, '--dry-run', '--delete');
 	t.is(dry.exitCode, 0, dry.stderr);
 	t.regex(dry.stdout, /^replace tenants\/key$/m);
-	t.regex(dry.stdout, /^make {4}large$/m);
+	t.regex(dry.stdout, /^create {2}large$/m);
 	t.regex(dry.stdout, /^remove {2}more\/$/m);
 	t.is((await daemon.hfs('restore', file)).exitCode, 2, 'nobody confirms');
 	t.is(await describe(daemon), wrong, 'neither has changed anything');
@@ -64,7 +64,7 @@ nativeTest(NEEDS, 'a tree that was changed in every way comes back as it was', a
 	t.is(statSync(kept).mode & 0o777, 0o600);
 	t.regex(
 		(await daemon.hfs('restore', file, '--delete', '--yes')).stdout,
-		/^0 to make, 0 to replace, 0 .* 0 to remove/,
+		/^0 to create, 0 to replace, 0 .* 0 to remove/,
 	);
 	t.is((await daemon.hfs('restore', kept, '--delete', '--yes')).exitCode, 0);
 	t.is(await describe(daemon), wrong, 'what was kept takes it back');
@@ -187,7 +187,7 @@ nativeTest(NEEDS, 'a backup while somebody writes is refused, or says what chang
 		const taken = await daemon.hfs('backup', file, '--wait', '0', '--any-moment', '--json');
 		t.is(taken.exitCode, 0, taken.stderr);
 		t.like(JSON.parse(taken.stdout), {consistent: false, changed: ['busy']});
-		t.regex(taken.stderr, /not as of one moment/);
+		t.regex(taken.stderr, /not a consistent snapshot/);
 	} finally {
 		writer.kill('SIGKILL');
 	}

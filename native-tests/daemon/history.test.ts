@@ -94,7 +94,7 @@ nativeTest(NEEDS, 'a directory that was built aside and renamed can be had again
 	const [version] = await versionsOf(daemon, 'tenants/acme/credential');
 	const restored = await daemon.hfs('restore', `tenants/acme/credential@${version!.version}`);
 	t.is(restored.exitCode, 0, restored.stderr);
-	t.regex(restored.stdout, /tenants\/acme was missing and is made/);
+	t.regex(restored.stdout, /Created directory \S*tenants\/acme /);
 	await daemon.shell('rm -r "$1"/tenants/acme');
 	t.is((await daemon.hfs('restore', 'tenants/acme')).exitCode, 2, 'nobody is there to be asked');
 	const back = await daemon.hfs('restore', 'tenants/acme', '--yes');
@@ -128,7 +128,7 @@ nativeTest(NEEDS, 'a removed directory comes back as closed as it was, without w
 		await daemon.shell(remove);
 		const back = await daemon.hfs('restore', 'd', '--yes');
 		t.is(back.exitCode, 0, back.stdout + back.stderr);
-		t.regex(back.stdout, /^1 files that were renamed stay away$/m);
+		t.regex(back.stdout, /^Skipped 1 renamed file\.$/m);
 		t.is((await daemon.shell(look)).stdout, before, remove);
 	}
 	await daemon.shell('rm -r "$1"/d');
@@ -137,6 +137,6 @@ nativeTest(NEEDS, 'a removed directory comes back as closed as it was, without w
 	await daemon.exec(['sh', '-c', `rm ${daemon.backing}/.hekafs/journal/*/*`]);
 	const unknown = await daemon.hfs('restore', 'd', '--yes');
 	t.is(unknown.exitCode, 3, unknown.stderr);
-	t.regex(unknown.stdout, /d\/private was missing and is made, for root alone: how it was is not known/);
+	t.regex(unknown.stdout, /d\/private for root only: its former owner and mode are unknown/);
 	t.regex((await daemon.shell(look)).stdout, /^d 700 0:0\n.*^d\/private 700 0:0$/ms);
 });

@@ -87,7 +87,7 @@ nativeTest(
 				const before = running.output().split('hekafsd: mounted').length;
 				const reloaded = await daemon.hfs('reload');
 				t.is(reloaded.exitCode, 0, reloaded.stderr + running.output());
-				t.regex(reloaded.stdout, /^hekafsd \S+ has taken over\n$/);
+				t.regex(reloaded.stdout, /^Reloaded hekafsd \S+\.\n$/);
 				await waitFor(() => running.output().split('hekafsd: mounted').length > before, {
 					what: 'the next hekafsd has started',
 				});

@@ -17,8 +17,8 @@ nativeTest(
 		const shown = await h2.exec(['sh', '-c', terminal], {env: {TERM: 'xterm'}});
 		t.is(shown.exitCode, 0, shown.stdout);
 		t.regex(shown.stdout, /\[[#-]+\] 1 of \d+ /, 'a bar over the steps');
-		// On a busy machine, the brick may be full before the first count, and the bar then stays empty.
-		t.regex(shown.stdout, /\[[#-]+\] \d+ done, \d+ pending, \d+\/s filling the new/);
+		// On a busy machine, the brick may be full before the first count, and then no bar is drawn.
+		t.regex(shown.stdout, /(\[[#-]+\] \d+ done, \d+ pending, \d+\/s |\n)filling the new/);
 		// It returned only when the new server held everything.
 		await cluster.untilIdentical([h1, h2], 5000);
 
@@ -34,7 +34,7 @@ nativeTest(
 		const first = (await statusOf(h2)).set!.servers[0]!;
 		const [firstHost, otherHost] = first.address === 'h1' ? [h1, h2] : [h2, h1];
 		const text = (await otherHost.hfs(['status'])).stdout;
-		t.regex(text, new RegExp(`${first.uuid} +${first.address} +up +no quorum without it`));
+		t.regex(text, new RegExp(`^Quorum: +2 of 2 servers up, ${first.address} needed$`, 'm'));
 
 		await firstHost.powerOff();
 		await untilSentinel(otherHost, 'writable', false);

@@ -15,8 +15,9 @@ import {waitFor} from '../support/wait-for.ts';
 
 const REQUIREMENTS = [...LAB, 'gluster', 'version-0.2'] as const;
 const JOIN_COMMANDS = /hfs_config token.*hfs_config join TOKEN/s;
-const HISTORY = 'hfs_config history app/app.conf';
-const LOG = 'hfs_config log --path app/app.conf';
+// Only the JSON output is stable across versions.
+const HISTORY = 'hfs_config history app/app.conf --json';
+const LOG = 'hfs_config log --path app/app.conf --json';
 
 let building: Promise<string> | undefined;
 const oldBuild = async (): Promise<string> =>
@@ -150,7 +151,8 @@ nativeTest(REQUIREMENTS, 'three servers upgrade from 0.2 without losing files, h
 		await writeVersion(hosts[i]!, `${version} version\n`);
 	for (const host of hosts) await untilMirrored(host, 'third version');
 	const [history, log] = [await sh(h3, HISTORY), await sh(h3, LOG)];
-	for (const {name} of hosts) t.regex(log, new RegExp(` ${name} .* write `));
+	const logText = await sh(h3, 'hfs_config log --path app/app.conf');
+	for (const {name} of hosts) t.regex(logText, new RegExp(` ${name} .* write `));
 
 	// One node first: it is fenced off, and the majority of version 0.2 continues without it.
 	const first = await upgrade(h1);

@@ -1,4 +1,4 @@
-/** `hfs_config backup`: writes the whole tree, as of one moment, into an archive. */
+/** `hfs_config backup`: writes a consistent snapshot of the whole tree to an archive. */
 import {rmSync} from 'node:fs';
 import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
@@ -7,19 +7,21 @@ import {type StatusReport} from '../membership/report.ts';
 import {takeBackup, type BackupResult} from '../backup/create.ts';
 import {parsePath, parseSeconds} from '../settings/config-values.ts';
 import {type AddCommand, type CommandContext} from './context.ts';
+import {formatCount, formatSize} from './format.ts';
 import {progressOn} from './terminal.ts';
 import {fetchStatus, fetchStatusAtRest} from './status.ts';
 
 const WAIT_S = 30;
 
+/** Formats a path for display, given as a latin1 string with one character per byte. */
 export const latin1Text = (path: string): string => pathText(Buffer.from(path, 'latin1'));
 
-/** Whether reads came from the copy, and the copy's age. */
+/** Whether reads came from the filesystem or from the local mirror. */
 interface Source {
 	readonly source: 'filesystem' | 'copy';
-	/** Of the copy: when it was last compared with the filesystem, ISO 8601. */
+	/** When the mirror was last compared with the filesystem, ISO 8601; null if the filesystem was read. */
 	readonly copyOf: string | null;
-	/** Whether the copy itself is as of one moment. */
+	/** False if the mirror is not a consistent snapshot. */
 	readonly quiet: boolean;
 }
 
@@ -34,15 +36,17 @@ const list = (paths: readonly string[]): string =>
 const warnings = (taken: BackupResult, {copyOf}: Source): readonly string[] => [
 	...(copyOf === null
 		? []
-		: [`it is of this node's copy of ${copyOf}: the filesystem itself can't be read now`]),
-	...(taken.consistent ? [] : ['it is not as of one moment']),
-	...(taken.changed.length === 0 ? [] : [`changed meanwhile: ${list(taken.changed)}`]),
-	...(taken.leftOut.length === 0 ? [] : [`left out (no file, directory or link): ${list(taken.leftOut)}`]),
+		: [`the filesystem is unavailable, so the backup was taken from this node's mirror of ${copyOf}`]),
+	...(taken.consistent ? [] : ['the backup is not a consistent snapshot']),
+	...(taken.changed.length === 0 ? [] : [`changed during the backup: ${list(taken.changed)}`]),
+	...(taken.leftOut.length === 0 ? [] : [`skipped special files: ${list(taken.leftOut)}`]),
 ];
 
 /**
- * Takes a backup, and reports where it was read from.
- * @throws HekafsError as takeBackup does
+ * Creates a backup, from the local mirror if there is no quorum.
+ * @param options `waitMs` is how long to retry while files keep changing; `anyMoment` accepts an inconsistent result.
+ * @throws HekafsError HEKAFS_BUSY if no consistent snapshot is available and `anyMoment` is false; any error of
+ *   writing the archive.
  */
 export const backUp = async (
 	context: CommandContext,
@@ -62,14 +66,14 @@ export const backUp = async (
 			progress: (text, done, total) => progress.step(text, done, total),
 		});
 		const after = sourceOf((await fetchStatus(context)).report);
-		// A backup of the copy is as of one moment only if the copy is.
+		// A backup of the mirror is only as consistent as the mirror.
 		const consistent = taken.consistent && before.quiet && after.quiet;
 		if (!consistent && !options.anyMoment) {
 			rmSync(taken.file, {force: true});
 			throw new HekafsError(
 				'HEKAFS_BUSY',
-				"only this node's copy can be read now, which is not as of one moment",
-				{remedy: 'Wait until hfs_config status shows a quorum, or take it with --any-moment.'},
+				"only this node's mirror is readable, and it is not a consistent snapshot",
+				{remedy: 'Wait until hfs_config status shows a quorum, or use --any-moment.'},
 			);
 		}
 		const source = before.source === 'copy' ? before : after;
@@ -80,24 +84,26 @@ export const backUp = async (
 	}
 };
 
+/** Registers `hfs_config backup`. */
 export const addBackup: AddCommand = (program, context) => {
 	program
 		.command('backup')
-		.description('write the whole tree, as of one moment, into an archive that restore takes')
-		.argument('<file>', 'FILE.tar.zst, FILE.tar.gz or FILE.tar, outside of the mount point; must not exist')
+		.description('Write a consistent snapshot of the whole tree to an archive for `hfs_config restore`')
+		.argument('<file>', 'a new .tar.zst, .tar.gz or .tar file outside the mount point')
 		.option(
 			'--wait <s>',
-			`how long to try when something changes while the tree is read (default: ${WAIT_S})`,
+			`seconds to retry while files keep changing (default: ${WAIT_S})`,
 			parseSeconds(0, 3600),
 		)
-		.option('--any-moment', 'then take it all the same: not all as of one moment, which it says')
+		.option('--any-moment', 'accept an inconsistent backup, with a warning')
 		.addHelpText(
 			'after',
 			`
-The archive is read twice around: nothing has changed meanwhile, or there is none. It holds the
-secrets of the filesystem and has mode 0600; so must every copy of it.
+The tree is scanned before and after it is read, and the backup fails if files
+keep changing. The archive contains all secrets of the filesystem and has mode
+0600. Protect every copy of it in the same way.
 
-Examples: before a change; every night
+Examples: back up before a change; back up every night
   hfs_config backup /root/before.tar.zst
   hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst --wait 600`,
 		)
@@ -118,10 +124,10 @@ Examples: before a change; every night
 				if (context.json()) context.terminal.out(toJsonText({...taken, ...names, source}));
 				else {
 					context.terminal.out(
-						`${taken.file}: ${taken.entries} entries, ${taken.bytes} bytes of content, as of ${taken.asOf}\n`,
+						`${taken.file}: ${formatCount(taken.entries, 'entry', 'entries')}, ${formatSize(taken.bytes)}, as of ${taken.asOf}\n`,
 					);
 					context.terminal.err(
-						'hfs_config: it holds all secrets of the filesystem: keep it and its copies 0600\n',
+						'hfs_config: the archive contains all secrets of the filesystem; keep it and its copies at mode 0600\n',
 					);
 				}
 				return EXIT.ok;

@@ -1,6 +1,6 @@
 /**
- * `hfs_config completion`: prints the script with which bash or zsh completes hfs_config's words. It is generated from the commands;
- * hekafsd is asked for node names when they are needed.
+ * `hfs_config completion`: generates the bash and zsh completion scripts from the command definitions. The scripts
+ * query hekafsd for node names at completion time.
  */
 import {Argument} from 'commander';
 import {EXIT} from '../errors.ts';
@@ -12,11 +12,11 @@ import {fetchStatus} from './status.ts';
 
 type Shell = 'bash' | 'zsh';
 
-/** Values that are files; other values have nothing to offer. */
+/** Names of arguments and option values that complete to file names. */
 const FILE_VALUES = new Set(['dir', 'path', 'file']);
 
 interface CompletionPoint {
-	/** `retire`; `history show`; empty: no command yet. */
+	/** The command path, such as `retire` or `quarantine show`; empty before the first command. */
 	readonly words: string;
 	readonly offers: readonly string[];
 	readonly nodes: boolean;
@@ -47,7 +47,7 @@ const optionsOf = (model: CommandModel): OptionModel[] => [
 	...model.commands.flatMap(optionsOf),
 ];
 
-/** Options with a value: first those whose value is a file, then the others. */
+/** Returns the options that take a value, split into file options and others. */
 const valueOptions = (model: CommandModel): readonly [files: string[], others: string[]] => {
 	const withValue = optionsOf(model).filter(option => option.value !== undefined);
 	const isFile = ({value}: OptionModel): boolean => FILE_VALUES.has(value ?? '');
@@ -55,14 +55,14 @@ const valueOptions = (model: CommandModel): readonly [files: string[], others: s
 	return [longs(withValue.filter(isFile)), longs(withValue.filter(option => !isFile(option)))];
 };
 
-/** A case pattern for these words; without words, one that never matches. */
+/** Builds a shell `case` pattern for the words. For an empty list, the pattern matches only the empty string. */
 const either = (words: readonly string[]): string =>
 	words.length === 0 ? "''" : words.map(word => `'${word}'`).join(' | ');
 
 const placeCases = (places: readonly CompletionPoint[], fits: (place: CompletionPoint) => string): string =>
 	places.map(place => `\t'${place.words}') ${fits(place)} ;;`).join('\n');
 
-/** Code that walks over the words before the cursor; the two shells differ only in the number of the first word. */
+/** Generates the loop over the words before the cursor. The two shells differ only in the index of the first word. */
 const walk = (
 	model: CommandModel,
 	places: readonly CompletionPoint[],
@@ -144,12 +144,12 @@ ${placeCases(places, ({offers, nodes, files: takes}) => `offers=(${offers.join('
 	if [[ $PREFIX != -* && -n $files ]]; then _files; fi
 	compadd -- "\${offers[@]}"
 }
-# From a directory of fpath this is the function itself, called for the first time; else somebody sources it.
+# When autoloaded from fpath, this file is the body of the function's first call. Otherwise it is being sourced.
 if [[ \${funcstack[1]} == _hfs_config ]]; then _hfs_config "$@"; else compdef _hfs_config hfs_config; fi
 `;
 };
 
-/** @returns a script that the shell sources */
+/** Generates the completion script for a shell to source. */
 export const completionScript = (shell: Shell, model: CommandModel): string => {
 	switch (shell) {
 		case 'bash':
@@ -162,15 +162,17 @@ export const completionScript = (shell: Shell, model: CommandModel): string => {
 };
 
 const EXAMPLE = `
-Example: in this shell, then in every shell
+Examples: enable it in this shell; enable it for all users
   . <(hfs_config completion bash)
   hfs_config completion bash > /etc/bash_completion.d/hfs_config`;
 
+/** Registers `hfs_config completion`. */
 export const addCompletion: AddCommand = (program, context) => {
 	program
 		.command('completion')
-		.description('print a script that completes commands, options and node names')
-		.addArgument(new Argument('<shell>', 'the shell that will source it').choices(['bash', 'zsh']))
+		.summary('Print a shell completion script')
+		.description('Print a shell script that completes commands, options and node names')
+		.addArgument(new Argument('<shell>', 'the target shell').choices(['bash', 'zsh']))
 		.addHelpText('after', EXAMPLE)
 		.action(
 			// oxlint-disable-next-line typescript/require-await -- commands are asynchronous
@@ -182,11 +184,11 @@ export const addCompletion: AddCommand = (program, context) => {
 		);
 };
 
-/** For the completion scripts only, so it is hidden from the help. */
+/** Registers the hidden command `node-names`, which the completion scripts call. */
 export const addNodeNames: AddCommand = (program, context) => {
 	program
 		.command('node-names', {hidden: true})
-		.description('print the names and UUIDs by which commands know the nodes, one a line')
+		.description('Print the names and UUIDs of all nodes, one per line')
 		.action(
 			context.ends(async () => {
 				const names = nodeNames((await fetchStatus(context)).report);

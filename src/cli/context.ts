@@ -1,30 +1,34 @@
-/** The context of every command of hfs_config: hekafsd's socket, the terminal, and the way to end. */
+/** The context shared by all hfs_config commands, and the helper that runs a daemon operation. */
 import {type Command} from 'commander';
 import {EXIT, type ExitCode} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {runControl} from '../http/control-client.ts';
 import {type ControlResult} from '../http/control.ts';
 import {type StatusReport} from '../membership/report.ts';
+import {summarizeSteps} from './phases.ts';
 import {progressOn, type Terminal} from './terminal.ts';
 
 export interface CommandContext {
 	readonly terminal: Terminal;
 	/** From --socket, else from --run. */
 	readonly socketPath: () => string;
-	/** hekafsd's run directory, and whether that is the one found without options. */
+	/** hekafsd's run directory, and whether it is the configured default. */
 	readonly run: () => {readonly directory: string; readonly isDefault: boolean};
 	readonly signal: AbortSignal;
-	/** Whether the command was given `--json`: then standard output gets one JSON document. */
+	/** Whether `--json` was given, before or after the command. */
 	readonly json: () => boolean;
+	/** Whether the command was given `--verbose`. */
+	readonly verbose: () => boolean;
 	/** Wraps a command's action, so that its exit code becomes the program's. */
 	readonly ends: <A extends unknown[]>(
 		action: (...args: A) => Promise<ExitCode>,
 	) => (...args: A) => Promise<void>;
 }
 
-/** Adds one command to the program. */
+/** Registers one command with the program. */
 export type AddCommand = (program: Command, context: CommandContext) => void;
 
+/** Maps the health to the exit code of `hfs_config status`. */
 export const exitOfHealth = (health: StatusReport['health']): ExitCode => {
 	switch (health) {
 		case 'healthy':
@@ -38,7 +42,12 @@ export const exitOfHealth = (health: StatusReport['health']): ExitCode => {
 	}
 };
 
-/** Runs an operation of the daemon, shows its progress on standard error and its result on standard output. */
+/**
+ * Runs a daemon operation. Prints its progress to standard error and its result to standard output.
+ * @param path Route on the control socket, such as `/v1/serve`.
+ * @param onLine Receives each line of a streamed response.
+ * @throws HekafsError from the daemon, or HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT or HEKAFS_TIMEOUT if it cannot be reached.
+ */
 export const operate = async (
 	context: CommandContext,
 	path: string,
@@ -47,7 +56,7 @@ export const operate = async (
 ): Promise<ControlResult> => {
 	const progress = progressOn(context.terminal);
 	try {
-		const result = await runControl(path, body, (text, done, total) => progress.step(text, done, total), {
+		const result = await runControl(path, body, summarizeSteps(progress, context.verbose()), {
 			socketPath: context.socketPath(),
 			signal: context.signal,
 			...(onLine !== undefined && {onLine}),

@@ -1,16 +1,16 @@
-/** Finds a node by UUID, the beginning of a UUID, name or address. */
+/** Resolves a UUID, UUID prefix, host name or address to a node. */
 import {lookup} from 'node:dns/promises';
 import {isIP} from 'node:net';
 import {HekafsError} from '../errors.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {type StatusReport} from '../membership/report.ts';
 
-/** Shorter texts count as names: `a` or `10` could begin many UUIDs. */
+/** Minimum length of a UUID prefix. Shorter input such as `a` or `10` would match too many UUIDs. */
 const MIN_PREFIX = 4;
 
 type KnownNodes = Pick<StatusReport, 'node' | 'servers' | 'set' | 'members'>;
 
-/** Every node that the report names, with all names and addresses known for it. */
+/** Maps each node in the report to its lower-case names and addresses. */
 const nodesOf = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>> => {
 	const nodes = new Map<NodeUuid, Set<string>>();
 	const add = (uuid: NodeUuid, ...names: readonly string[]): void => {
@@ -24,45 +24,57 @@ const nodesOf = (report: KnownNodes): ReadonlyMap<NodeUuid, ReadonlySet<string>>
 	return nodes;
 };
 
-/** Every word by which `resolveNode` knows a node: UUIDs first, then names and addresses, each once. */
+/** Lists the identifiers that `resolveNode` accepts, without duplicates: UUIDs first, then names and addresses. */
 export const nodeNames = (report: KnownNodes): readonly string[] => {
 	const nodes = nodesOf(report);
 	return [...new Set([...nodes.keys(), ...[...nodes.values()].flatMap(names => [...names].sort())])];
 };
 
+/** Returns a function that maps a node's UUID to its name, or to itself for a node that has left the cluster. */
+export const createNodeNamer = ({node, members}: KnownNodes): ((uuid: string) => string) => {
+	const names = new Map<string, string | undefined>([
+		[node.uuid, node.hostname],
+		...members.map(({uuid, addresses}) => [uuid, addresses[0]] as const),
+	]);
+	return uuid => names.get(uuid) ?? uuid;
+};
+
 const listed = (nodes: ReadonlyMap<NodeUuid, ReadonlySet<string>>, uuids: Iterable<NodeUuid>): string =>
 	[...uuids]
 		.sort()
-		.map(uuid => `${uuid} (${[...nodes.get(uuid)!].join(', ')})`)
+		.map(uuid => `${[...nodes.get(uuid)!].join(', ')} (${uuid})`)
 		.join('; ');
 
 /**
- * @param text what the person typed
- * @throws HekafsError HEKAFS_USAGE when no node or several match; the message or remedy lists them
+ * Resolves user input to a node, ignoring case.
+ * @throws HekafsError HEKAFS_USAGE if no node or several nodes match; the remedy lists the candidates.
  */
 export const resolveNode = (text: string, report: KnownNodes): NodeUuid => {
 	const nodes = nodesOf(report);
 	const wanted = text.toLowerCase();
 	const matching = (test: (uuid: NodeUuid, names: ReadonlySet<string>) => boolean): NodeUuid[] =>
 		[...nodes].filter(([uuid, names]) => test(uuid, names)).map(([uuid]) => uuid);
-	// The most certain kind of match decides: a whole UUID, then a whole name, then the beginning of a UUID.
+	// Precedence: full UUID, then name, then UUID prefix.
 	const found = [
 		matching(uuid => uuid === wanted),
 		matching((_uuid, names) => names.has(wanted)),
 		matching(uuid => wanted.length >= MIN_PREFIX && uuid.startsWith(wanted)),
 	].find(list => list.length > 0);
 	if (found === undefined)
-		throw new HekafsError('HEKAFS_USAGE', `no node of this cluster is called '${text}'`, {
-			remedy: `Known are: ${listed(nodes, nodes.keys())}`,
+		throw new HekafsError('HEKAFS_USAGE', `unknown node '${text}'`, {
+			remedy: `Known nodes: ${listed(nodes, nodes.keys())}`,
 		});
 	if (found.length > 1)
-		throw new HekafsError('HEKAFS_USAGE', `'${text}' can mean ${found.length} nodes`, {
-			remedy: `Give the whole UUID of one of: ${listed(nodes, found)}`,
+		throw new HekafsError('HEKAFS_USAGE', `'${text}' is ambiguous: it matches ${found.length} nodes`, {
+			remedy: `Use the full UUID of one of: ${listed(nodes, found)}`,
 		});
 	return found[0]!;
 };
 
-/** As `resolveNode`, but also finds a node by an IP address to which its name resolves. */
+/**
+ * Like `resolveNode`, but also accepts an IP address that a node's name resolves to.
+ * @throws HekafsError HEKAFS_USAGE if no node or several nodes match.
+ */
 export const findNode = async (text: string, report: KnownNodes): Promise<NodeUuid> => {
 	if (isIP(text) === 0 || nodeNames(report).includes(text)) return resolveNode(text, report);
 	const names = [

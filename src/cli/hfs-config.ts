@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** hfs_config: the command with which an admin controls the hekafsd of this node. */
+/** Entry point of hfs_config, the admin's client for the local hekafsd. */
 import {CommanderError} from 'commander';
 import {describeError, EXIT, HekafsError, type ExitCode} from '../errors.ts';
 import {errorBody} from '../http/answers.ts';
@@ -9,10 +9,10 @@ import {usageErrorOf} from '../settings/config-values.ts';
 import {buildProgram} from './program.ts';
 import {processTerminal, type Terminal} from './terminal.ts';
 
-/** `hfs_config: what failed`, then what to do, in indented lines. */
+/** Prints the error and its remedy, and returns its exit code. */
 const report = (terminal: Terminal, error: unknown, json: boolean): ExitCode => {
 	terminal.err(`hfs_config: ${describeError(error)}\n`);
-	// With `--json`, errors are JSON, too: one line, since some commands print an object in each.
+	// A single line, because some commands print one JSON object per line.
 	if (json) terminal.out(`${JSON.stringify({error: errorBody(error)})}\n`);
 	return error instanceof HekafsError ? error.exitCode : EXIT.failure;
 };
@@ -21,16 +21,17 @@ const run = async (args: readonly string[], terminal: Terminal, signal: AbortSig
 	let code: ExitCode = EXIT.ok;
 	const json = args.includes('--json');
 	const program = buildProgram(terminal, signal, result => (code = result));
-	if (args.length === 0) {
-		terminal.err(program.helpInformation());
-		return EXIT.usage;
-	}
 	try {
 		const asked = args[0] === 'help' ? [...args.slice(1), '--help'] : args;
 		await program.parseAsync(asked, {from: 'user'});
 		return code;
 	} catch (error) {
 		if (!(error instanceof CommanderError)) return report(terminal, error, json);
+		// Commander has already printed the help of the program or command group that lacks a command.
+		if (error.code === 'commander.help' && error.exitCode !== 0) {
+			if (!json) return EXIT.usage;
+			return report(terminal, new HekafsError('HEKAFS_USAGE', 'missing command'), json);
+		}
 		return error.exitCode === 0 ? EXIT.ok : report(terminal, usageErrorOf(error, 'hfs_config --help'), json);
 	}
 };
@@ -43,8 +44,8 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const)
 	process.on(signal, () => {
 		if (interrupted.signal.aborted) process.exit(EXIT.failure);
 		interrupted.abort(
-			new HekafsError('HEKAFS_INTERNAL', `ended by ${signal}`, {
-				remedy: 'What hekafsd has begun it completes or undoes; see `hfs_config status`.',
+			new HekafsError('HEKAFS_INTERNAL', `interrupted by ${signal}`, {
+				remedy: 'hekafsd completes or rolls back any operation it has started. See `hfs_config status`.',
 			}),
 		);
 	});

@@ -1,6 +1,5 @@
-/** `hfs_config history`, `show`, `diff`: earlier versions of a file; `restore` (`restore.ts`) puts one back. */
+/** `hfs_config history` and `show`, and the lookup of file versions that `diff` and `restore` share. */
 import {isUtf8} from 'node:buffer';
-import {spawnSync} from 'node:child_process';
 import {createHash} from 'node:crypto';
 import {lstatSync, readFileSync, type Stats} from 'node:fs';
 import path from 'node:path';
@@ -10,13 +9,20 @@ import {toJsonText} from '../http/answers.ts';
 import {pathText} from '../journal/log.ts';
 import {isCode} from '../posix/errno.ts';
 import {decodeJson} from '../membership/decode.ts';
-import {operate, type AddCommand, type CommandContext} from './context.ts';
-import {fetchStatus} from './status.ts';
+import {type StatusReport} from '../membership/report.ts';
+import {pathFromRoot} from '../util/paths.ts';
 import {renderRows} from '../util/text-table.ts';
+import {formatUser, lookUpAccountName} from './accounts.ts';
+import {indexChanges, type LoggedChange, MAX_RECORD_LAG_MS, parseChange} from './authors.ts';
+import {operate, type AddCommand, type CommandContext} from './context.ts';
+import {createNodeNamer} from './find-node.ts';
+import {formatCount, formatSize} from './format.ts';
+import {fetchStatus} from './status.ts';
 
 const MAX_LINE_BYTES = 4 * 1024 * 1024;
-/** Digits of a version that are shown; a few more than `git` shows. */
-const SHOWN_DIGITS = 12;
+
+/** Abbreviates a version's SHA-256 for display. */
+export const shortenHash = (hash: string): string => hash.slice(0, 12);
 
 const versionSchema = z.object({
 	version: z.string().regex(/^[0-9a-f]{64}$/),
@@ -25,7 +31,7 @@ const versionSchema = z.object({
 	mode: z.int().min(0).max(0o7777),
 	uid: z.int().nonnegative(),
 	gid: z.int().nonnegative(),
-	/** For people; empty when one file was asked for. */
+	/** Escaped for display; empty in the history of a single file. */
 	path: z.string().default(''),
 	pathBytes: z.base64().default(''),
 	removed: z.boolean().default(false),
@@ -36,7 +42,7 @@ export type Version = z.infer<typeof versionSchema>;
 const parseVersion = (json: string): Version => {
 	const decoded = decodeJson(Buffer.from(json), versionSchema, MAX_LINE_BYTES);
 	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_PEER_INVALID', `hekafsd's line is not valid: ${decoded.problem}`, {
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 };
@@ -51,15 +57,15 @@ const currentDirectory = (): string | undefined => {
 };
 
 /**
- * In the filesystem a relative path starts at the current directory, as for every other command; elsewhere at the root.
- * @param given as the user writes it; may end with `@VERSION`
- * @returns absolute, or relative to the root of the config filesystem
- * @throws HekafsError HEKAFS_USAGE for an empty text
+ * Resolves a path argument. Inside the mount, a relative path starts at the working directory; elsewhere, at the root of the filesystem.
+ * @param given May end with `@VERSION`.
+ * @returns An absolute path, or one relative to the root of the filesystem.
+ * @throws HekafsError HEKAFS_USAGE for an empty path.
  */
 export const fromHere = async (context: CommandContext, given: string): Promise<string> => {
 	if (given === '')
-		throw new HekafsError('HEKAFS_USAGE', 'a path is expected, not an empty text', {
-			remedy: 'The current directory is: .',
+		throw new HekafsError('HEKAFS_USAGE', 'the path is empty', {
+			remedy: 'Use . for the current directory.',
 		});
 	const here = currentDirectory();
 	if (here === undefined || path.isAbsolute(given)) return given;
@@ -68,38 +74,53 @@ export const fromHere = async (context: CommandContext, given: string): Promise<
 };
 
 /**
- * Splits `PATH@VERSION`; names may contain an @, versions don't.
- * @throws HekafsError HEKAFS_USAGE
+ * Splits `PATH@VERSION` at the last @, since a path may contain one too.
+ * @throws HekafsError HEKAFS_USAGE if the path or the version is missing.
  */
 export const parseAt = (text: string): {readonly path: string; readonly version: string} => {
 	const at = text.lastIndexOf('@');
 	if (at > 0 && at < text.length - 1) return {path: text.slice(0, at), version: text.slice(at + 1)};
-	throw new HekafsError('HEKAFS_USAGE', `'${text}' names no version`, {
-		remedy: 'Give PATH@VERSION; the versions are listed by: hfs_config history PATH',
+	throw new HekafsError('HEKAFS_USAGE', `'${text}' has no version`, {
+		remedy: 'Use PATH@VERSION or PATH@-1. List the versions with: hfs_config history PATH',
 	});
 };
 
-/** A row per version, newest last; with paths when they are of several files. Pure. */
-export const historyText = (versions: readonly Version[]): string => {
-	const paths = versions.some(({path: of}) => of !== '');
-	return renderRows([
-		['VERSION', 'TIME', 'SIZE', 'MODE', 'OWNER', ...(paths ? ['PATH'] : [])].map(text => ({text})),
-		...versions.map(v => [
-			{text: v.version.slice(0, SHOWN_DIGITS)},
-			{text: v.time},
-			{text: String(v.size)},
-			{text: v.mode.toString(8).padStart(4, '0')},
-			{text: `${v.uid}:${v.gid}`},
-			...(paths ? [{text: v.removed ? `${v.path} (removed)` : v.path}] : []),
-		]),
-	])
+/** What `hfs_config history` shows in addition to the stored versions. */
+interface HistoryAnnotations {
+	/** `user@node` for each version; undefined where the journal no longer has the change. */
+	readonly authors?: ReadonlyArray<string | undefined>;
+	/** For a single file: whether the newest version is its current content. */
+	readonly isNewestCurrent?: boolean;
+}
+
+/** Formats one row per version. The last column is the path in a directory's history, and `current`, `@-1` and so on in a file's. */
+export const historyText = (
+	versions: readonly Version[],
+	{authors = [], isNewestCurrent = false}: HistoryAnnotations = {},
+): string => {
+	const isDirectory = versions.some(version => version.path !== '');
+	const currentIndex = versions.length - (isNewestCurrent ? 1 : 0);
+	const rows = versions.map(({version, time, size, mode, uid, gid, path: file, removed}, index) => {
+		const ref = index === currentIndex ? 'current' : `@${index - currentIndex}`;
+		return [
+			shortenHash(version),
+			time,
+			formatSize(size),
+			mode.toString(8).padStart(4, '0'),
+			`${lookUpAccountName('passwd', uid) ?? uid}:${lookUpAccountName('group', gid) ?? gid}`,
+			authors[index] ?? '-',
+			isDirectory ? `${file}${removed ? ' (removed)' : ''}` : ref,
+		];
+	});
+	const header = ['VERSION', 'TIME', 'SIZE', 'MODE', 'OWNER', 'AUTHOR', isDirectory ? 'PATH' : 'REF'];
+	return renderRows([header, ...rows].map(row => row.map(text => ({text}))))
 		.map(row => `${row}\n`)
 		.join('');
 };
 
 /**
- * The kept versions of a path.
- * @throws HekafsError HEKAFS_REFUSED when there are none
+ * Fetches all versions of a file, oldest first, or the newest version of each file below a directory.
+ * @throws HekafsError HEKAFS_REFUSED if the path has no history.
  */
 export const fetchVersions = async (context: CommandContext, file: string): Promise<readonly Version[]> => {
 	const versions: Version[] = [];
@@ -107,8 +128,8 @@ export const fetchVersions = async (context: CommandContext, file: string): Prom
 	return versions;
 };
 
-/** @returns null when nothing has that name */
-const statOf = (file: Buffer | string): Stats | null => {
+/** Calls lstat(2). Returns null if the path does not exist. */
+export const lstatOrNull = (file: Buffer | string): Stats | null => {
 	try {
 		return lstatSync(file);
 	} catch (error) {
@@ -117,117 +138,169 @@ const statOf = (file: Buffer | string): Stats | null => {
 	}
 };
 
+/** Returns whether the path is a regular file with the content of one of the versions. */
+const hasContentOf = (file: Buffer | string, versions: readonly Version[]): boolean => {
+	const stats = lstatOrNull(file);
+	if (stats?.isFile() !== true || !versions.some(({size}) => size === stats.size)) return false;
+	const hash = createHash('sha256').update(readFileSync(file)).digest('hex');
+	return versions.some(({version}) => version === hash);
+};
+
 /**
- * Makes sure that what is at a place can be had again once something else is there: it is a file whose content the history has.
- * @param file absolute, as bytes
- * @returns whether something is there
- * @throws HekafsError HEKAFS_REFUSED
+ * Checks that replacing a path loses nothing: it must be absent, or a file whose content is in the history.
+ * @param file Absolute path.
+ * @returns Whether the path exists.
+ * @throws HekafsError HEKAFS_REFUSED if its content would be lost.
  */
 export const requireKept = async (context: CommandContext, file: Buffer): Promise<boolean> => {
-	const there = statOf(file);
-	if (there === null) return false;
-	// Of a name that is not UTF-8 nobody can ask for the history.
-	const canAsk = there.isFile() && isUtf8(file);
-	const versions = canAsk ? await fetchVersions(context, file.toString()).catch(() => []) : [];
-	const isKept =
-		versions.some(({size}) => size === there.size) &&
-		versions.some(({version}) => version === createHash('sha256').update(readFileSync(file)).digest('hex'));
-	if (isKept) return true;
+	const stats = lstatOrNull(file);
+	if (stats === null) return false;
+	// The request is JSON, so it cannot carry a name that is not UTF-8.
+	const canQuery = stats.isFile() && isUtf8(file);
+	const versions = canQuery ? await fetchVersions(context, file.toString()).catch(() => []) : [];
+	if (hasContentOf(file, versions)) return true;
 	throw new HekafsError(
 		'HEKAFS_REFUSED',
-		`what is at ${pathText(file)} now is in no history, and would be lost`,
+		`the current content of ${pathText(file)} is not in the history and would be lost`,
 		{
 			remedy:
-				'Move it away first, then run the same again. Changes come into the history after 2 seconds, files of at most 512 KiB.',
+				'Move it away, then run the command again. The history records files of up to 512 KiB, 2 seconds after a change.',
 		},
 	);
 };
 
+/** Resolves `PATH@-N` to a hash. If the file is deleted or its content is not in the history, `@-1` is the newest version. */
+const resolveRelativeVersion = async (
+	context: CommandContext,
+	mountpoint: string,
+	given: string,
+	stepsBack: number,
+): Promise<string> => {
+	const versions = await fetchVersions(context, given);
+	if (versions.some(version => version.path !== ''))
+		throw new HekafsError('HEKAFS_REFUSED', `${given} is a directory`, {
+			remedy: `List its files with: hfs_config history ${given}`,
+		});
+	const file = path.join(mountpoint, pathFromRoot(given, mountpoint));
+	const earlier = versions.length - (hasContentOf(file, versions.slice(-1)) ? 1 : 0);
+	const version = versions[earlier - stepsBack];
+	if (version !== undefined) return version.version;
+	throw new HekafsError(
+		'HEKAFS_REFUSED',
+		`${given} has ${earlier === 0 ? 'no earlier version' : `only ${formatCount(earlier, 'earlier version')}`}`,
+		{remedy: `List the versions with: hfs_config history ${given}`},
+	);
+};
+
 /**
- * A version with its content and its file.
- * @throws HekafsError HEKAFS_USAGE, HEKAFS_REFUSED when there is none
+ * Fetches a version with its content.
+ * @param spec `PATH@HASH-PREFIX`, or `PATH@-N` for the Nth version before the current one.
+ * @returns `file` is the absolute path.
+ * @throws HekafsError HEKAFS_USAGE for a malformed spec; HEKAFS_REFUSED if there is no such version.
  */
 export const fetchVersion = async (
 	context: CommandContext,
-	what: string,
+	spec: string,
 ): Promise<{readonly version: Version; readonly content: Buffer; readonly file: string}> => {
-	const {report} = await fetchStatus(context);
-	let found: Version | undefined;
-	await operate(context, '/v1/version', parseAt(what), line => (found = parseVersion(line)));
-	if (found === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd gave no version');
-	const file = path.join(report.mountpoint, found.path);
-	return {version: found, content: Buffer.from(found.content, 'base64'), file};
+	const {mountpoint} = (await fetchStatus(context)).report;
+	const {path: given, version: wanted} = parseAt(spec);
+	const hash = /^-[1-9]\d*$/.test(wanted)
+		? await resolveRelativeVersion(context, mountpoint, given, -Number(wanted))
+		: wanted;
+	let version: Version | undefined;
+	await operate(context, '/v1/version', {path: given, version: hash}, line => (version = parseVersion(line)));
+	if (version === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd returned no version');
+	const file = path.join(mountpoint, version.path);
+	return {version, content: Buffer.from(version.content, 'base64'), file};
 };
 
+/** @param target The file or directory, relative to the root of the filesystem. */
+const fetchAuthors = async (
+	context: CommandContext,
+	report: StatusReport,
+	target: string,
+	versions: readonly Version[],
+): Promise<ReadonlyArray<string | undefined>> => {
+	const oldestMs = versions.reduce((oldest, {time}) => Math.min(oldest, Date.parse(time)), Date.now());
+	const request = {
+		follow: false,
+		locks: true,
+		// The top-level directory also covers the renames of ancestors.
+		path: target.split('/')[0] || '.',
+		sinceMs: Math.max(0, oldestMs - MAX_RECORD_LAG_MS),
+	};
+	const changes: LoggedChange[] = [];
+	await operate(context, '/v1/log', request, line => {
+		const change = parseChange(line);
+		if (change !== undefined) changes.push(change);
+	}).catch(() => {
+		// The versions are still useful if the journals cannot be read.
+		context.signal.throwIfAborted();
+	});
+	const findChange = indexChanges(changes);
+	const nodeName = createNodeNamer(report);
+	return versions.map(({path: file, time}) => {
+		const change = findChange(file === '' ? pathText(Buffer.from(target)) : file, time);
+		return change && `${formatUser(change.uid)}@${nodeName(change.node)}`;
+	});
+};
+
+const annotateVersions = async (
+	context: CommandContext,
+	given: string,
+	versions: readonly Version[],
+): Promise<HistoryAnnotations> => {
+	if (versions.length === 0) return {};
+	const {report} = await fetchStatus(context);
+	const target = pathFromRoot(given, report.mountpoint);
+	return {
+		authors: await fetchAuthors(context, report, target, versions),
+		isNewestCurrent: hasContentOf(path.join(report.mountpoint, target), versions.slice(-1)),
+	};
+};
+
+/** Registers `hfs_config history`. */
 export const addHistory: AddCommand = (program, context) => {
 	program
 		.command('history')
-		.description('list the versions of a file that can be had again')
+		.description('List the versions of a file, or the newest version of each file in a directory')
 		.argument(
 			'<path>',
-			'in the filesystem, from the current directory; elsewhere from the root of the filesystem; or absolute. May have been removed. Of a directory: the newest version of each file in it',
+			'a file or directory, possibly deleted. Outside the mount point, a relative path starts at the root of the filesystem',
 		)
 		.option('--json', 'print each version as a JSON object')
-		.addHelpText('after', '\nExample: what was in it before\n  hfs_config history tenants/XYZZY/uid_range')
+		.addHelpText('after', '\nExample: see who changed a file\n  hfs_config history tenants/XYZZY/uid_range')
 		.action(
-			context.ends(async (given: string, options: {json?: boolean}) => {
+			context.ends(async (given: string) => {
+				const {out} = context.terminal;
 				const file = await fromHere(context, given);
-				const lines: string[] = [];
-				await operate(context, '/v1/history', {path: file}, line => lines.push(line));
-				const json = lines.map(line => `${line}\n`).join('');
-				context.terminal.out(options.json === true ? json : historyText(lines.map(parseVersion)));
+				if (context.json()) await operate(context, '/v1/history', {path: file}, line => out(`${line}\n`));
+				else {
+					const versions = await fetchVersions(context, file);
+					out(historyText(versions, await annotateVersions(context, file, versions)));
+				}
 				return EXIT.ok;
 			}),
 		);
 };
 
+/** Registers `hfs_config show`. */
 export const addShow: AddCommand = (program, context) => {
 	program
 		.command('show')
-		.description('print a version of a file')
-		.argument('<path@version>', 'the beginning of a version is enough, 4 digits or more')
+		.description('Print a version of a file')
+		.argument(
+			'<path@version>',
+			'VERSION is at least 4 digits of a version from `history`, or -N for the Nth version before the current one',
+		)
 		.addHelpText(
 			'after',
-			'\nExample: what was in it then\n  hfs_config show tenants/XYZZY/uid_range@3f2a91c0',
+			'\nExamples: print a given version; print the previous one\n  hfs_config show tenants/XYZZY/uid_range@3f2a91c0\n  hfs_config show tenants/XYZZY/uid_range@-1',
 		)
 		.action(
-			context.ends(async (what: string) => {
-				const {content, version} = await fetchVersion(context, await fromHere(context, what));
+			context.ends(async (spec: string) => {
+				const {content, version} = await fetchVersion(context, await fromHere(context, spec));
 				context.terminal.out(context.json() ? toJsonText(version) : content);
-				return EXIT.ok;
-			}),
-		);
-};
-
-export const addDiff: AddCommand = (program, context) => {
-	program
-		.command('diff')
-		.description('show what has changed in a file since a version')
-		.argument('<path@version>', 'the beginning of a version is enough, 4 digits or more')
-		.addHelpText(
-			'after',
-			'\nExample: what has changed since\n  hfs_config diff tenants/XYZZY/uid_range@3f2a91c0',
-		)
-		.action(
-			context.ends(async (what: string) => {
-				const {content, file, version} = await fetchVersion(context, await fromHere(context, what));
-				const label = `${version.path}@${version.version.slice(0, SHOWN_DIGITS)}`;
-				const there = statOf(file);
-				// diff(1) would wait for whoever writes to a FIFO.
-				if (there?.isFile() === false)
-					throw new HekafsError('HEKAFS_REFUSED', `${file} is no file now`, {
-						remedy: 'The version itself is printed by: hfs_config show PATH@VERSION',
-					});
-				const now = there === null ? '/dev/null' : file;
-				const args = ['-u', '--label', label, '--label', version.path, '--', '-', now];
-				const {error, status, stdout, stderr} = spawnSync('diff', args, {
-					input: content,
-					encoding: 'buffer',
-					maxBuffer: Infinity,
-				});
-				if (error !== undefined || status === null || status > 1)
-					throw new HekafsError('HEKAFS_PROGRAM_FAILED', `diff failed: ${String(stderr)}`, {cause: error});
-				context.terminal.out(context.json() ? toJsonText({text: String(stdout)}) : stdout);
 				return EXIT.ok;
 			}),
 		);

@@ -1,4 +1,4 @@
-/** `hfs_config init [--from DIR]`: fills an empty config filesystem. */
+/** `hfs_config init [--from DIR]`: populates an empty config filesystem. */
 import {constants} from 'node:fs';
 import {lstat, open, readdir, readlink} from 'node:fs/promises';
 import {join} from 'node:path';
@@ -11,7 +11,7 @@ const refused = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', message, {remedy});
 
 const utf8 = new TextDecoder('utf-8', {fatal: true});
-/** Names and link targets are bytes; JSON can't hold those that are not UTF-8. */
+/** Decodes a name or link target. The request is JSON, which cannot carry bytes that are not UTF-8. */
 const decode = (bytes: Buffer, where: string): string => {
 	try {
 		return utf8.decode(bytes);
@@ -33,7 +33,7 @@ const spend = (budget: Budget, what: keyof Budget, amount: number): void => {
 	if (budget[what] < 0)
 		throw refused(
 			`the tree has more than ${INIT_LIMITS[what]} ${what}`,
-			'Is it the right directory? Take what a start needs, and copy the rest with cp after init.',
+			'Check that this is the right directory. Initialize with a smaller tree, then copy the rest with cp.',
 		);
 };
 
@@ -69,8 +69,8 @@ const readEntry = async (full: string, path: string, budget: Budget): Promise<In
 			};
 		default:
 			throw refused(
-				`${full} is neither a file nor a directory nor a symlink`,
-				'Move it away; devices, FIFOs and sockets are not configuration.',
+				`${full} is not a regular file, directory or symbolic link`,
+				'Move it out of the tree. Devices, FIFOs and sockets are not supported.',
 			);
 	}
 };
@@ -82,8 +82,8 @@ const walk = async (base: string, path: string, budget: Budget, tree: InitEntry[
 		const child = path === '' ? name : `${path}/${name}`;
 		if (!isInitPath(child))
 			throw refused(
-				`${join(base, child)} can't be part of the tree`,
-				`The top-level names .hekafs, .meta and .glusterfs* are reserved, and directories are at most ${INIT_LIMITS.depth} deep. Move it away.`,
+				`${join(base, child)} has a reserved name or is nested too deeply`,
+				`The top-level names .hekafs, .meta and .glusterfs* are reserved, and the maximum depth is ${INIT_LIMITS.depth}. Move it out of the tree.`,
 			);
 		spend(budget, 'entries', 1);
 		const entry = await readEntry(join(base, child), child, budget);
@@ -93,8 +93,9 @@ const walk = async (base: string, path: string, budget: Budget, tree: InitEntry[
 };
 
 /**
- * The entries below `directory`, without itself; each directory comes before its content, names are sorted.
- * @throws HekafsError HEKAFS_REFUSED for something that a tree can't hold, HEKAFS_USAGE when it can't be read
+ * Reads all entries below a directory, sorted by name, each directory before its contents.
+ * @throws HekafsError HEKAFS_REFUSED if the tree is empty, too large or has an unsupported entry; HEKAFS_USAGE if it
+ *   cannot be read.
  */
 export const readTree = async (directory: string): Promise<InitEntry[]> => {
 	const tree: InitEntry[] = [];
@@ -102,24 +103,25 @@ export const readTree = async (directory: string): Promise<InitEntry[]> => {
 		await walk(directory, '', {entries: INIT_LIMITS.entries, bytes: INIT_LIMITS.bytes}, tree);
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
-		throw new HekafsError('HEKAFS_USAGE', `can't read the tree ${directory}`, {
+		throw new HekafsError('HEKAFS_USAGE', `cannot read the directory ${directory}`, {
 			cause: error,
-			remedy: 'Give --from a directory that exists and that root can read.',
+			remedy: 'Check that the --from directory exists and is readable.',
 		});
 	}
 	if (tree.length === 0)
-		throw refused(`${directory} is empty`, 'Leave --from out to get the built-in initial tree.');
+		throw refused(`${directory} is empty`, 'Omit --from to use the built-in initial tree.');
 	return tree;
 };
 
+/** Registers `hfs_config init`. */
 export const addInit: AddCommand = (program, context) => {
 	program
 		.command('init')
-		.description('fill in the initial values; refused when the filesystem is populated')
-		.option('--from <dir>', 'take this directory instead of the built-in tree', parsePath)
+		.description('Populate an empty filesystem with the initial files; refused if it is already populated')
+		.option('--from <dir>', 'copy this directory instead of the built-in tree', parsePath)
 		.addHelpText(
 			'after',
-			'\nExample: start with the configuration of an old system\n  hfs_config init --from /root/config',
+			'\nExample: import an existing configuration\n  hfs_config init --from /root/config',
 		)
 		.action(
 			context.ends(async (options: {from?: string}) => {

@@ -29,11 +29,11 @@ const warningsOf = ({truncated, unreachable, membersKnown}: ClusterLocks): strin
 		: ['Nodes may be missing: glusterd did not provide the member list. Run: hfs_config doctor']),
 ];
 
-/** Adds the command. It exits with EXIT.degraded if the list is incomplete. */
+/** Registers `hfs_config locks`, which exits with EXIT.degraded if the list is incomplete. */
 export const addLocks: AddCommand = (program, context) => {
 	program
 		.command('locks')
-		.description('list the file locks held or waited for on all nodes')
+		.description('List the file locks held or waited for on all nodes')
 		.argument('[path]', 'only this file, or the files below this directory')
 		.addHelpText(
 			'after',

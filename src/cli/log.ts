@@ -1,12 +1,13 @@
-/** `hfs_config log`: the audit trail of the cluster, who changed what and when. */
-import {readFileSync} from 'node:fs';
+/** `hfs_config log`: shows the cluster's audit log: who changed what, and when. */
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {decodeJson} from '../membership/decode.ts';
+import {formatUser, lookUpAccount} from './accounts.ts';
 import {operate, type AddCommand} from './context.ts';
 import {fromHere} from './history.ts';
 import {parseNodeUuid} from '../membership/ids.ts';
-import {findNode} from './find-node.ts';
+import {createNodeNamer, findNode} from './find-node.ts';
+import {formatSize} from './format.ts';
 import {fetchStatus} from './status.ts';
 
 const MAX_LINE_BYTES = 1024 * 1024;
@@ -30,23 +31,34 @@ const lineSchema = z.object({
 	fingerprint: z.string().optional(),
 });
 
-/** @param text such as `90s`, `15m`, `2h` or `3d`. @returns Milliseconds; undefined for any other text. */
+/**
+ * Parses a duration such as `90s`, `15m`, `2h` or `3d`.
+ * @returns Milliseconds; undefined for any other text.
+ */
 export const parseDuration = (text: string): number | undefined => {
 	const [, count, unit] = /^(\d{1,9})([smhd])$/.exec(text) ?? [];
 	return count === undefined ? undefined : Number(count) * AGES[unit as keyof typeof AGES] * 1000;
 };
 
-/** @param text a time that Date knows, or an age such as `90s`, `15m`, `2h`, `3d`. @returns ms since 1970 */
+/**
+ * Parses `--since`: a time that Date.parse accepts, or an age such as `15m`.
+ * @returns Milliseconds since the Unix epoch.
+ * @throws HekafsError HEKAFS_USAGE for any other text.
+ */
 export const parseSince = (text: string, nowMs: number): number => {
 	const ageMs = parseDuration(text);
 	const atMs = ageMs === undefined ? Date.parse(text) : nowMs - ageMs;
 	if (Number.isFinite(atMs)) return Math.max(0, Math.round(atMs));
-	throw new HekafsError('HEKAFS_USAGE', `--since '${text}' is no time`, {
+	throw new HekafsError('HEKAFS_USAGE', `invalid --since '${text}'`, {
 		remedy: "Give a time such as '2026-01-31 12:00', or an age: 90s, 15m, 2h, 3d.",
 	});
 };
 
-/** @param passwd text of the file of that name. @returns the number of the user */
+/**
+ * Resolves a user name or number to a UID.
+ * @param passwd Lines in passwd(5) format.
+ * @throws HekafsError HEKAFS_USAGE for an unknown name.
+ */
 export const parseUser = (text: string, passwd: string): number => {
 	if (/^\d{1,10}$/.test(text)) return Number(text);
 	const row = passwd
@@ -54,28 +66,32 @@ export const parseUser = (text: string, passwd: string): number => {
 		.map(line => line.split(':'))
 		.find(([name]) => name === text);
 	if (row?.[2] !== undefined && /^\d+$/.test(row[2])) return Number(row[2]);
-	throw new HekafsError('HEKAFS_USAGE', `there is no user '${text}' in /etc/passwd`, {
-		remedy: 'Give the number of the user.',
+	throw new HekafsError('HEKAFS_USAGE', `unknown user '${text}'`, {
+		remedy: 'Use the numeric UID.',
 	});
 };
 
-/** A line for people: time, node, user, process, operation, path, result. Pure. */
+/**
+ * Formats one line of `/v1/log` as time, node, user, process, operation, path and result.
+ * @throws HekafsError HEKAFS_PEER_INVALID for a malformed line.
+ */
 export const logText = (json: string, nodeName: (uuid: string) => string): string => {
 	const decoded = decodeJson(Buffer.from(json), lineSchema, MAX_LINE_BYTES);
 	if (!decoded.ok)
-		throw new HekafsError('HEKAFS_PEER_INVALID', `hekafsd's line is not valid: ${decoded.problem}`, {
+		throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`, {
 			remedy: 'Use the hfs_config of the same version as hekafsd.',
 		});
 	const {kind, node, time, from, to, path, result, ...l} = decoded.value;
 	const begin = `${time} ${nodeName(node)}`;
 	if (kind === 'missing') return `${begin} -- records ${from ?? '?'} to ${to ?? '?'} are missing`;
 	if (kind === 'cut-off')
-		return `${begin} -- hekafsd begins here; the run before was cut off, its last records may be missing`;
+		return `${begin} -- hekafsd restarted after an unclean shutdown; its last records may be missing`;
 	if (kind === 'member')
 		return `${begin} -- ${l.operation ?? '?'} ${l.name ?? '?'}, key ${l.fingerprint?.slice(0, 16) ?? '?'}`;
-	const who = `uid=${l.uid ?? '?'} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
+	const who = `${l.uid === undefined ? '?' : formatUser(l.uid)} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
 	const where = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
-	const size = l.bytes === undefined ? '' : ` ${l.bytes} bytes in ${l.writes ?? 1}`;
+	const writes = l.writes !== undefined && l.writes > 1 ? ` in ${l.writes} writes` : '';
+	const size = l.bytes === undefined ? '' : ` (${formatSize(l.bytes)}${writes})`;
 	return `${begin} ${who} ${l.operation ?? kind} ${where}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;
 };
 
@@ -86,54 +102,52 @@ interface LogOptions {
 	readonly user?: string;
 	readonly since?: string;
 	readonly lines?: string;
-	readonly json?: boolean;
 	readonly all?: boolean;
 }
 
 const countOf = (text: string): number => {
 	if (/^\d{1,9}$/.test(text)) return Number(text);
-	throw new HekafsError('HEKAFS_USAGE', `--lines '${text}' is no number`);
+	throw new HekafsError('HEKAFS_USAGE', `invalid --lines '${text}': expected a number`);
 };
 
+/** Registers `hfs_config log`. */
 export const addLog: AddCommand = (program, context) => {
 	program
 		.command('log')
-		.description('show who changed what, on all nodes')
-		.option('-f, --follow', 'go on with what comes')
-		.option('--path <path>', 'only this path and what is below it')
-		.option('--node <node>', 'only what was done on that node: UUID, name or address')
-		.option('--user <user>', 'only what that user did: name or number')
-		.option('--since <time>', 'only from then on: a time, or an age such as 15m, 2h, 3d')
-		.option('-n, --lines <count>', 'only the last so many lines')
-		.option('--all', 'also what the locks of the hfs_* scripts leave behind (.hfs-locks); with --json always')
+		.description('Show who changed what, on all nodes')
+		.argument('[path]', 'only this file, or the files below this directory')
+		.option('-f, --follow', 'keep printing new changes')
+		.option('--path <path>', 'same as the path argument')
+		.option('--node <node>', 'only changes made on this node: name, address or UUID')
+		.option('--user <user>', 'only changes by this user: name or UID')
+		.option('--since <time>', 'only changes since a time, or an age such as 15m, 2h, 3d')
+		.option('-n, --lines <count>', 'only the last COUNT lines')
+		.option('--all', 'include the lock files of the hfs_* scripts (.hfs-locks); implied by --json')
 		.option('--json', 'print each line as a JSON object')
 		.addHelpText(
 			'after',
-			'\nExample: what happened to a file today\n  hfs_config log --since 1d --path tenants/XYZZY/uid_range',
+			'\nExample: show the last day of changes to a file\n  hfs_config log --since 1d tenants/XYZZY/uid_range',
 		)
 		.action(
-			context.ends(async (options: LogOptions) => {
+			context.ends(async (argument: string | undefined, options: LogOptions) => {
+				if (argument !== undefined && options.path !== undefined)
+					throw new HekafsError('HEKAFS_USAGE', 'specify either PATH or --path, not both');
 				const {out} = context.terminal;
 				const {report} = await fetchStatus(context);
-				const names = new Map<string, string>([
-					[report.node.uuid, report.node.hostname],
-					...report.members.map(m => [m.uuid, m.addresses[0] ?? m.uuid] as const),
-				]);
-				const nameOf = (uuid: string): string => names.get(uuid) ?? uuid;
-				const {follow, path, node, user, since, lines, json, all} = options;
+				const nameOf = createNodeNamer(report);
+				const {follow, path = argument, node, user, since, lines, all} = options;
+				const json = context.json();
 				const request = {
 					follow: follow ?? false,
-					locks: all === true || json === true,
+					locks: all === true || json,
 					...(path !== undefined && {path: await fromHere(context, path)}),
-					// Nodes that have left the cluster are in the journals still.
+					// The journals also cover nodes that have left the cluster.
 					...(node !== undefined && {node: parseNodeUuid(node) ?? (await findNode(node, report))}),
-					...(user !== undefined && {uid: parseUser(user, readFileSync('/etc/passwd', 'utf8'))}),
+					...(user !== undefined && {uid: parseUser(user, lookUpAccount('passwd', user))}),
 					...(since !== undefined && {sinceMs: parseSince(since, Date.now())}),
 					...(lines !== undefined && {lines: countOf(lines)}),
 				};
-				await operate(context, '/v1/log', request, line =>
-					out(`${json === true ? line : logText(line, nameOf)}\n`),
-				);
+				await operate(context, '/v1/log', request, line => out(`${json ? line : logText(line, nameOf)}\n`));
 				return EXIT.ok;
 			}),
 		);

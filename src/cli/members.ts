@@ -18,15 +18,16 @@ const SHOWN_DIGITS = 16;
 const parseTtl = (text: string): number => {
 	const ttlMs = parseDuration(text);
 	if (ttlMs !== undefined && ttlMs > 0 && ttlMs <= MAX_TOKEN_TTL_MS) return ttlMs;
-	throw new HekafsError('HEKAFS_USAGE', `Invalid --ttl '${text}'`, {
+	throw new HekafsError('HEKAFS_USAGE', `invalid --ttl '${text}'`, {
 		remedy: 'Give a duration between 1s and 30d, such as 90s, 15m, 2h or 3d.',
 	});
 };
 
+/** Registers `hfs_config token`. */
 export const addToken: AddCommand = (program, context) => {
 	program
 		.command('token')
-		.description('print a token with which other nodes can join this cluster')
+		.description('Print a token that lets other nodes join this cluster')
 		.option('--ttl <duration>', 'time until the token expires: 90s, 15m, 2h, 3d', '1h')
 		.addHelpText(
 			'after',
@@ -46,10 +47,11 @@ export const addToken: AddCommand = (program, context) => {
 		);
 };
 
+/** Registers `hfs_config join`. */
 export const addJoin: AddCommand = (program, context) => {
 	program
 		.command('join')
-		.description('join the cluster that issued a token, and mount its filesystem')
+		.description('Join the cluster that issued a token, and mount its filesystem')
 		.argument('<token>', 'the output of `hfs_config token` on a member, or - to read it from standard input')
 		.addHelpText(
 			'after',
@@ -70,7 +72,7 @@ export const addJoin: AddCommand = (program, context) => {
 const fetchMembers = async ({socketPath, signal}: CommandContext): Promise<readonly MemberRow[]> =>
 	JSON.parse(await queryControl('/v1/members', {socketPath: socketPath(), signal})) as readonly MemberRow[];
 
-/** The table of `hfs_config members`. Pure. */
+/** Formats the table of `hfs_config members`. */
 const membersText = (members: readonly MemberRow[], paint: Paint): string =>
 	renderRows([
 		['NODE', 'ROLE', 'STATE', 'FINGERPRINT', 'UUID'].map(text => ({text, paint: t => paint('bold', t)})),
@@ -88,10 +90,11 @@ const membersText = (members: readonly MemberRow[], paint: Paint): string =>
 		.map(line => `${line}\n`)
 		.join('');
 
+/** Registers `hfs_config members`. */
 export const addMembers: AddCommand = (program, context) => {
 	program
 		.command('members')
-		.description('list the nodes with role, state and key fingerprint')
+		.description('List the nodes with their role, state and key fingerprint')
 		.addHelpText('after', '\nExample: see which peers have not joined yet\n  hfs_config members')
 		.action(
 			context.ends(async () => {
@@ -103,14 +106,16 @@ export const addMembers: AddCommand = (program, context) => {
 		);
 };
 
+/** Registers `hfs_config remove`. */
 export const addRemove: AddCommand = (program, context) => {
 	program
 		.command('remove')
-		.description("revoke a node's key and end its connections; a config server is retired first")
-		.argument('<node>', 'UUID, the beginning of one, name or address')
+		.description("Revoke a node's key and close its connections; a config server is retired first")
+		.argument('<node>', 'host name, address, UUID or UUID prefix')
+		.option('-v, --verbose', 'show every step of the retirement')
 		.addHelpText(
 			'after',
-			'\nExample: a node that is decommissioned or compromised\n  hfs_config remove node3.example.com',
+			'\nExample: remove a decommissioned or compromised node\n  hfs_config remove node3.example.com',
 		)
 		.action(
 			context.ends(async (name: string) => {
@@ -128,10 +133,11 @@ export const addRemove: AddCommand = (program, context) => {
 		);
 };
 
+/** Registers `hfs_config rotate-key`. */
 export const addRotateKey: AddCommand = (program, context) => {
 	program
 		.command('rotate-key')
-		.description("replace this node's key and revoke the old one, without disturbing users")
+		.description("Replace this node's key and revoke the old one, without interrupting clients")
 		.addHelpText('after', '\nExample: after a backup of /var/lib/hekafs was exposed\n  hfs_config rotate-key')
 		.action(
 			context.ends(async () => {

@@ -1,4 +1,4 @@
-/** `hfs_config serve`, `retire`, `verify`, `remount`, `reload`, `heal`: operations that the daemon carries out. */
+/** `hfs_config serve`, `retire`, `verify`, `remount`, `reload` and `heal`: operations that run in the daemon. */
 import {setTimeout as sleep} from 'node:timers/promises';
 import {type Command} from 'commander';
 import {EXIT, type ExitCode, HekafsError} from '../errors.ts';
@@ -9,16 +9,21 @@ import {findNode} from './find-node.ts';
 import {progressOn} from './terminal.ts';
 import {fetchStatus, fetchStatusAtRest} from './status.ts';
 
+/** Registers `hfs_config serve`. */
 export const addServe: AddCommand = (program, context) => {
 	program
 		.command('serve')
-		.description('make this node a config server')
-		.option('--found', 'found a new filesystem although a peer has one, or cannot be asked')
-		.option('--rebuild', 'on a config server: put its brick aside and fill a new one from the other servers')
-		.option('--no-wait', 'do not wait until the change is complete')
+		.description('Make this node a config server; the first one creates the filesystem')
+		.option('--found', 'create a new filesystem even if a peer has one or is unreachable')
+		.option(
+			'--rebuild',
+			"replace this server's brick with a new one, filled from the other servers; the old brick is retained",
+		)
+		.option('--no-wait', 'do not wait until the new brick has all data')
+		.option('-v, --verbose', 'show every step')
 		.addHelpText(
 			'after',
-			'\nExample: the first server of a cluster, then `hfs_config init`\n  hfs_config serve',
+			'\nExample: set up the first server, then run `hfs_config init`\n  hfs_config serve',
 		)
 		.action(
 			context.ends(async (options: {found?: boolean; rebuild?: boolean; wait: boolean}) => {
@@ -48,38 +53,39 @@ const addSimple = (
 		);
 };
 
+/** Registers `hfs_config verify`. */
 export const addVerify: AddCommand = (program, context) => {
 	addSimple(
 		program,
 		context,
 		'verify',
-		'compare the mounted server set with the markers now',
-		'after a change of the server set; the exit code is that of `status`',
+		'Check now that the mounted server set matches the markers; exit codes as for `status`',
+		'check after a change of the server set',
 	);
 };
 
+/** Registers `hfs_config remount`. */
 export const addRemount: AddCommand = (program, context) => {
 	addSimple(
 		program,
 		context,
 		'remount',
-		'mount the filesystem anew beside the old mount and switch to it',
-		'a mount that behaves oddly; open files stay open',
+		'Create a new private GlusterFS mount and switch to it; open files stay open',
+		'replace a mount that misbehaves',
 	);
 };
 
+/** Registers `hfs_config reload`. */
 export const addReload: AddCommand = (program, context) => {
 	program
 		.command('reload')
-		.description(
-			'have hekafsd go over to the program and the settings as they are now; what is open stays open',
-		)
-		.addHelpText('after', '\nExample: after a change of /etc/hekafs.conf\n  hfs_config reload')
+		.description('Reload the hekafsd binary and settings without unmounting; open files stay open')
+		.addHelpText('after', '\nExample: apply a change to /etc/hekafs.conf\n  hfs_config reload')
 		.action(
 			context.ends(async () => {
 				await operate(context, '/v1/reload', {});
 				const {version} = (await fetchStatusAtRest(context)).report;
-				const text = `hekafsd ${version} has taken over`;
+				const text = `Reloaded hekafsd ${version}.`;
 				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
 				return EXIT.ok;
 			}),
@@ -89,8 +95,9 @@ export const addReload: AddCommand = (program, context) => {
 const LOOK_MS = 1000;
 
 /**
- * Whether some pending heals will end by themselves, unlike those for a server that is down and files in split brain. True while the count
- * is not known yet; it never is without a server set that the markers agree with.
+ * Returns whether waiting can reduce the pending heals. Heals for a server that is down and files in split brain never
+ * finish by themselves. An unknown count is worth waiting for only if the server set is verified, since heals are not
+ * counted otherwise.
  */
 const goesOn = ({
 	heals,
@@ -108,7 +115,7 @@ const goesOn = ({
 	);
 };
 
-/** Shows the pending heals until none is left that ends by itself, or until it is interrupted. */
+/** Shows a progress bar until no more heals can finish by themselves, or until interrupted. */
 const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
 	const {signal, terminal} = context;
 	const progress = progressOn(terminal);
@@ -119,7 +126,7 @@ const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
 			const {report} = await fetchStatus(context);
 			if (signal.aborted || !goesOn(report)) {
 				progress.clear();
-				// The health may have changed since the operation has reported it.
+				// The health may have changed since the operation reported it.
 				const {health, reasons} = report;
 				const text = [health, ...reasons.map(reason => `${reason.code}: ${reason.text}`)].join('\n');
 				if (context.json()) terminal.out(toJsonText({text, health}));
@@ -128,10 +135,10 @@ const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
 			}
 			waited = true;
 			const pending = report.heals?.pending;
-			if (pending === undefined) progress.step('counting what is pending', undefined, undefined);
+			if (pending === undefined) progress.step('counting pending heals', undefined, undefined);
 			else {
 				most = Math.max(most, pending);
-				progress.step('bringing the replicas up to date', most - pending, most);
+				progress.step('healing replicas', most - pending, most);
 			}
 			await sleep(LOOK_MS, undefined, {signal}).catch(() => undefined);
 		}
@@ -140,27 +147,19 @@ const untilHealed = async (context: CommandContext): Promise<ExitCode> => {
 	}
 };
 
+/** Registers `hfs_config heal`. */
 export const addHeal: AddCommand = (program, context) => {
 	program
 		.command('heal')
-		.description('bring all replicas up to date now, and resolve split brain')
-		.option(
-			'--keep <node>',
-			"keep this server's versions of files in split brain that can't be resolved otherwise",
-		)
-		.option(
-			'--wait',
-			'wait, with a progress bar, until all is healed or the rest needs a server that is down',
-		)
-		.addHelpText(
-			'after',
-			'\nExample: after a server was away; the exit code is that of `status` afterwards\n  hfs_config heal --wait',
-		)
+		.description('Heal all replicas now and resolve split brain; exit codes as for `status`')
+		.option('--keep <node>', "resolve the remaining split brain in favour of this server's replicas")
+		.option('--wait', 'wait until all heals finish, or the rest need a server that is down')
+		.addHelpText('after', '\nExample: heal after a server outage\n  hfs_config heal --wait')
 		.action(
 			context.ends(async ({keep, wait}: {keep?: string; wait?: true}) => {
 				const request =
 					keep === undefined ? {} : {keep: await findNode(keep, (await fetchStatus(context)).report)};
-				// With --json there is one document, at the end.
+				// With --json, only the final state is printed.
 				const silent = {...context, terminal: {...context.terminal, out: () => undefined}};
 				const isToWait = wait === true;
 				const {health} = await operate(isToWait && context.json() ? silent : context, '/v1/heal', request);
@@ -175,42 +174,53 @@ interface RetireOptions {
 	readonly yes?: boolean;
 }
 
-/** The warning about the losses of a forced retirement. */
+/** Describes the data that a forced retirement can lose. */
 const givenUp = (node: string): string =>
 	[
-		`You say that ${node} is off and will never come back. Given up with it:`,
-		'- what was written through it and has not reached the servers that are left;',
-		'- if it runs after all: what it takes from now on. It will be kept aside there, never merged.',
+		`Force-retire ${node} only if it is powered off permanently. You will lose:`,
+		`- writes on ${node} that have not reached the remaining servers;`,
+		`- any later writes on ${node}, if it is still running. They stay on its disk and are never merged.`,
 		'',
 	].join('\n');
 
-/** @throws HekafsError HEKAFS_USAGE without a terminal, HEKAFS_REFUSED when something else was typed */
+/**
+ * Asks the user to confirm by typing the node's name.
+ * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the input differs.
+ */
 const confirmForce = async (context: CommandContext, node: string): Promise<void> => {
 	const {terminal, signal} = context;
 	terminal.err(givenUp(node));
-	const typed = await terminal.ask(`Type ${node} to go on: `, signal);
+	const typed = await terminal.ask(`Type ${node} to continue: `, signal);
 	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', '--force has to be confirmed, and nobody is here to be asked', {
-			remedy: `In a script, after making sure that the machine is off: hfs_config retire ${node} --force --yes`,
+		throw new HekafsError('HEKAFS_USAGE', '--force requires confirmation, but stdin is not a terminal', {
+			remedy: `Make sure that the machine is off, then run: hfs_config retire ${node} --force --yes`,
 		});
 	if (typed.trim() !== node)
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: '${typed.trim()}' was typed, not '${node}'`, {
+		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected '${node}', got '${typed.trim()}'`, {
 			remedy: 'Nothing was changed.',
 		});
 };
 
+/** Registers `hfs_config retire`. */
 export const addRetire: AddCommand = (program, context) => {
 	program
 		.command('retire')
-		.description('remove this node, or a named one that will never come back, from the config servers')
-		.argument('[node]', 'UUID, the beginning of one, name or address (default: this node)')
-		.option('--force', 'the machine is off for good: retire it although that can not be verified; asks first')
-		.option('--yes', 'with --force: do not ask; for scripts')
-		.addHelpText('after', '\nExample: a server whose disk has died\n  hfs_config retire node3.example.com')
+		.description('Remove this node, or a permanently lost one, from the config servers')
+		.argument('[node]', 'host name, address, UUID or UUID prefix (default: this node)')
+		.option(
+			'--force',
+			'retire the node even though HekaFS cannot verify that it is off; asks for confirmation',
+		)
+		.option('--yes', 'skip the confirmation of --force')
+		.option('-v, --verbose', 'show every step')
+		.addHelpText(
+			'after',
+			'\nExample: retire a server whose disk has failed\n  hfs_config retire node3.example.com',
+		)
 		.action(
 			context.ends(async (node: string | undefined, {force = false, yes = false}: RetireOptions) => {
 				if (yes && !force)
-					throw new HekafsError('HEKAFS_USAGE', '--yes answers what --force asks, and --force is not given', {
+					throw new HekafsError('HEKAFS_USAGE', '--yes requires --force', {
 						remedy: 'See: hfs_config retire --help',
 					});
 				const request =

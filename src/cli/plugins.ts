@@ -41,7 +41,7 @@ const hookRows = (hooks: readonly ReportedHook[], paint: Paint): readonly string
 	return [...renderRows([heading(paint, titles), ...rows]), ...errors];
 };
 
-/** For people. Pure. */
+/** Formats the tables of `hfs_config plugins`. */
 const pluginsText = (plugins: PluginsReport | null, paint: Paint): string => {
 	if (plugins === null) return 'This node has no plugins.\n';
 	const {validators, hooks, problems} = plugins;
@@ -65,13 +65,14 @@ const pluginsText = (plugins: PluginsReport | null, paint: Paint): string => {
 	return `${blocks.map(block => block.join('\n')).join('\n\n')}\n`;
 };
 
+/** Registers `hfs_config plugins`. */
 export const addPlugins: AddCommand = (program, context) => {
 	program
 		.command('plugins')
 		.description(
-			'show the validators and hooks of this node; exit code 3 when one can not be used or a hook fails',
+			"Show this node's validators and hooks; exits with 3 if one is unusable or a hook is failing",
 		)
-		.addHelpText('after', '\nExample: after a validator was installed\n  hfs_config plugins')
+		.addHelpText('after', '\nExample: check a newly installed validator\n  hfs_config plugins')
 		.action(
 			context.ends(async () => {
 				const {plugins} = (await fetchStatus(context)).report;

@@ -1,7 +1,8 @@
-/** The program hfs_config: its global options and its commands. Help, manual page and completion are all made from it. */
+/** Defines hfs_config's global options and commands. The help, the manual page and shell completion are generated from them. */
 import {dirname} from 'node:path';
 import {Command} from 'commander';
 import {EXIT, type ExitCode} from '../errors.ts';
+import {toJsonText} from '../http/answers.ts';
 import {configuredRun} from '../settings/config-sources.ts';
 import {parsePath} from '../settings/config-values.ts';
 import {controlSocketIn} from '../settings/config.ts';
@@ -9,9 +10,11 @@ import {VERSION} from '../version.ts';
 import {addBackup} from './backup.ts';
 import {addCompletion, addNodeNames} from './completion.ts';
 import {type AddCommand, type CommandContext} from './context.ts';
+import {registerDiff} from './diff.ts';
 import {addDoctor} from './doctor.ts';
 import {addHeal, addReload, addRemount, addRetire, addServe, addVerify} from './operations.ts';
-import {addDiff, addHistory, addShow} from './history.ts';
+import {configureHelp, groupCommands} from './help.ts';
+import {addHistory, addShow} from './history.ts';
 import {addInit} from './init.ts';
 import {addLocks} from './locks.ts';
 import {addLog} from './log.ts';
@@ -24,26 +27,20 @@ import {addStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
 import {type Terminal} from './terminal.ts';
 
-/** A code and its meaning, in the order of the codes. `hekafsd` and `hfs_config` share them. */
-export const EXIT_TEXTS: ReadonlyArray<readonly [code: number, meaning: string]> = Object.entries({
-	ok: 'done; healthy',
-	failure: 'failed, no code of its own',
-	usage: 'wrong arguments',
-	degraded:
-		'degraded: writes are admitted, redundancy is not complete; doctor: warnings; restore: a directory came back for root alone; locks: the list is incomplete',
-	refusing: 'writes are refused; doctor: problems',
-	down: 'hekafsd is not running on this node',
-	refused: 'understood and refused in order to protect data',
-	environment: 'the machine lacks something: root, a program, /dev/fuse, a free port, space',
-	alreadyRunning: 'another hekafsd runs with this --run directory',
-	timeout: 'a deadline passed',
-	badState: "a file of ours can't be read or holds something that it must not",
-} satisfies Record<keyof typeof EXIT, string>).map(([name, meaning]) => [
-	EXIT[name as keyof typeof EXIT],
-	meaning,
-]);
+const registerVersion: AddCommand = (program, context) => {
+	program
+		.command('version')
+		.description('Print the version of hfs_config')
+		.addHelpText('after', '\nExample: show the installed version\n  hfs_config version')
+		.action(
+			context.ends(async () => {
+				context.terminal.out(context.json() ? toJsonText({version: VERSION}) : `${VERSION}\n`);
+				return Promise.resolve(EXIT.ok);
+			}),
+		);
+};
 
-/** In the order of the help. */
+/** All commands. `help.ts` sets their order and groups in the help. */
 const COMMANDS: readonly AddCommand[] = [
 	addStatus,
 	addDoctor,
@@ -66,29 +63,21 @@ const COMMANDS: readonly AddCommand[] = [
 	addLog,
 	addHistory,
 	addShow,
-	addDiff,
+	registerDiff,
 	addBackup,
 	addRestore,
 	addQuarantine,
 	addSupportBundle,
 	addCompletion,
+	registerVersion,
 	addNodeNames,
 ];
 
-const AFTER_HELP = `
-Exit codes:
-${EXIT_TEXTS.map(([code, meaning]) => `  ${String(code).padEnd(3)} ${meaning}`).join('\n')}
-
-Examples:
-  hfs_config serve          make this node a config server
-  hfs_config status         see whether all is well, and if not, what to do
-  hfs_config --run /tmp/run status`;
-
-/** All commands that can be run; groups of commands are left out. */
+/** Lists the runnable commands, without command groups. */
 const leaves = (command: Command): Command[] =>
 	command.commands.length === 0 ? [command] : command.commands.flatMap(leaves);
 
-/** Every command takes `--json`; those that print more than one result declare it themselves. */
+/** Lists `--json` in the help of every command. The program's global option does the parsing. */
 const addJson = (program: Command): void => {
 	for (const command of leaves(program))
 		if (!command.options.some(option => option.long === '--json'))
@@ -96,8 +85,8 @@ const addJson = (program: Command): void => {
 };
 
 /**
- * @param end gets the exit code of the command
- * @returns the program, ready to parse; it throws CommanderError instead of ending the process
+ * Builds the commander program. Parsing throws CommanderError instead of exiting the process.
+ * @param setExitCode Receives the exit code of the command that ran.
  */
 export const buildProgram = (
 	terminal: Terminal,
@@ -105,19 +94,21 @@ export const buildProgram = (
 	end: (code: ExitCode) => void,
 ): Command => {
 	const program = new Command('hfs_config')
-		.description('Shows and controls the config filesystem of this cluster.')
-		.version(VERSION, '--version')
-		.option('--run <dir>', "hekafsd's --run directory (default: as hekafsd finds it)", parsePath)
+		.description("Manage the cluster's replicated configuration filesystem.")
+		.version(VERSION, '--version', 'print the version')
+		.option('--json', 'print the result as JSON')
+		.option('--run <dir>', "hekafsd's run directory (default: from its settings)", parsePath)
 		.option('--socket <path>', "hekafsd's control socket (default: control.sock in --run)", parsePath)
-		.addHelpText('after', AFTER_HELP)
 		.helpCommand(false)
 		.exitOverride()
 		.configureOutput({outputError: () => undefined});
-	let json = false;
+	configureHelp(program);
+	let verbose = false;
 	const context: CommandContext = {
 		terminal,
 		signal,
-		json: () => json,
+		json: () => program.opts<{json?: boolean}>().json === true,
+		verbose: () => verbose,
 		run() {
 			const {run, socket} = program.opts<{run?: string; socket?: string}>();
 			const configured = configuredRun(process.env);
@@ -131,13 +122,14 @@ export const buildProgram = (
 		ends:
 			action =>
 			async (...args) => {
-				// Commander gives the command as the last argument.
+				// Commander passes the command as the last argument.
 				const command = args.at(-1);
-				json = command instanceof Command && command.opts<{json?: boolean}>().json === true;
+				verbose = command instanceof Command && command.opts<{verbose?: boolean}>().verbose === true;
 				end(await action(...args));
 			},
 	};
 	for (const add of COMMANDS) add(program, context);
 	addJson(program);
+	groupCommands(program);
 	return program;
 };

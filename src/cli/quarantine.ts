@@ -26,15 +26,15 @@ const pieceSchema = z.object({piece: z.base64()});
 const itemOf = (line: string): QuarantineItem => {
 	const item = parseItem(Buffer.from(line));
 	if (item !== undefined) return item;
-	throw new HekafsError('HEKAFS_PEER_INVALID', "hekafsd's line is not valid", {
+	throw new HekafsError('HEKAFS_PEER_INVALID', 'invalid response from hekafsd', {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 };
 
-/** A row for each version, newest last. Pure. */
+/** Formats the table of quarantined versions, one row each. */
 export const quarantineText = (items: readonly QuarantineItem[]): string =>
 	items.length === 0
-		? 'nothing is in the quarantine\n'
+		? 'The quarantine is empty.\n'
 		: renderRows([
 				['ID', 'PATH', 'TYPE', 'SIZE', 'LOST ON', 'KEPT FROM'].map(text => ({text})),
 				...items.map(({id, path: file, type, size, lost, kept}) =>
@@ -46,39 +46,45 @@ export const quarantineText = (items: readonly QuarantineItem[]): string =>
 				.map(row => `${row}\n`)
 				.join('');
 
-/** All details of one version. Pure. */
+/**
+ * Formats the details of one quarantined version.
+ * @param members The listing of its archive, one line per entry.
+ */
 export const itemText = (item: QuarantineItem, members: readonly string[]): string => {
 	const {lost, kept, versions} = item;
 	const rows: ReadonlyArray<readonly [string, string]> = [
 		['path', item.path === '' ? '/' : item.path],
-		['in quarantine since', item.time],
+		['quarantined', item.time],
 		['lost on', `${lost.address} (${lost.uuid})`],
 		['kept from', `${kept.address} (${kept.uuid})`],
-		['because', item.why],
-		['its version', versions.lost ?? 'not known'],
-		['the other version', versions.kept ?? 'not known'],
-		['changed', item.modified],
+		['reason', item.why],
+		['lost version', versions.lost ?? 'unknown'],
+		['kept version', versions.kept ?? 'unknown'],
+		['modified', item.modified],
 	];
 	return [...renderRows(rows.map(row => row.map(text => ({text})))), '', ...members, ''].join('\n');
 };
 
-/** @throws HekafsError HEKAFS_NO_SPACE, HEKAFS_REFUSED */
+/**
+ * Appends a chunk to the local archive.
+ * @throws HekafsError HEKAFS_NO_SPACE or HEKAFS_REFUSED if the write fails.
+ */
 const addTo = (archive: string, piece: Buffer): void => {
 	try {
 		writeFileSync(archive, piece, {flag: 'a', mode: 0o600});
 	} catch (cause) {
 		throw new HekafsError(
 			isCode(cause, 'ENOSPC') ? 'HEKAFS_NO_SPACE' : 'HEKAFS_REFUSED',
-			`can't write ${archive}`,
+			`cannot write ${archive}`,
 			{
 				cause,
-				remedy: 'Make room there, or name another directory: TMPDIR=DIR hfs_config …',
+				remedy: 'Free up space, or use another directory: TMPDIR=DIR hfs_config …',
 			},
 		);
 	}
 };
 
-/** Fetches an archive into a file that only this user can read, and removes it after `use`. */
+/** Downloads a version's archive to a private temporary file, calls `use`, and deletes the file. */
 const withArchive = async <T>(
 	context: CommandContext,
 	id: string,
@@ -93,7 +99,7 @@ const withArchive = async <T>(
 			if (decoded.ok) addTo(archive, Buffer.from(decoded.value.piece, 'base64'));
 			else item = itemOf(line);
 		});
-		if (item === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd gave no version');
+		if (item === undefined) throw new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd returned no version');
 		return await use(item, archive);
 	} finally {
 		rmSync(directory, {recursive: true, force: true});
@@ -103,13 +109,14 @@ const withArchive = async <T>(
 const refuse = (message: string, remedy: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', message, {remedy});
 
-/** Rejects when what is at a path (absolute, as bytes) would be lost with its replacement. */
+/** Rejects if replacing the file (an absolute path) would lose content that is not in the history. */
 type RequireKept = (file: Buffer) => Promise<unknown>;
 
 /**
- * @param shown the target's path, for people
- * @param replace undefined: nothing may be replaced
- * @throws HekafsError HEKAFS_REFUSED when something would be replaced that must not be
+ * Checks that the target is absent or may be replaced.
+ * @param displayPath The target's path for messages.
+ * @param replace Rejects if the existing file must not be replaced; undefined if nothing may be replaced.
+ * @throws HekafsError HEKAFS_REFUSED if the target is in the way.
  */
 const checkTarget = async (
 	target: ResolvedPath,
@@ -120,30 +127,36 @@ const checkTarget = async (
 	const there: Stats | undefined = lstatSync(target.full, {throwIfNoEntry: false});
 	if (there === undefined) return;
 	if (there.isDirectory() || item.type === 'directory')
-		throw refuse(`${shown} is there already`, 'Move it away first, or name another place: --to PATH');
+		throw refuse(`${shown} already exists`, 'Move it away first, or choose another path with --to PATH.');
 	if (replace === undefined)
 		throw refuse(
-			`${shown} is there already`,
-			'Name another place with --to PATH, or add --replace: what it replaces stays in its history.',
+			`${shown} already exists`,
+			'Choose another path with --to PATH, or use --replace. The replaced file stays in the history.',
 		);
 	await replace();
 };
 
-/** @throws HekafsError HEKAFS_REFUSED when the target's directory is missing */
+/**
+ * Resolves the target without following symbolic links.
+ * @throws HekafsError HEKAFS_REFUSED if its parent directory is missing.
+ */
 const openTarget = (root: string, target: Buffer, shown: string): ResolvedPath => {
 	try {
 		return new ResolvedPath(root, target);
 	} catch (error) {
-		throw new HekafsError('HEKAFS_REFUSED', `there is no directory for ${shown}`, {
+		throw new HekafsError('HEKAFS_REFUSED', `the parent directory of ${shown} does not exist`, {
 			cause: error,
-			remedy: 'Make it, or name another place: --to PATH. Symbolic links on the way are not followed.',
+			remedy: 'Create it, or choose another path with --to PATH. Symbolic links are not followed.',
 		});
 	}
 };
 
 /**
- * Unpacks the version in a directory that only root can enter, then renames it into place.
- * @returns its path, for people
+ * Restores a quarantined version: unpacks it in a directory that only root can enter, then renames it into place.
+ * @param archive Path of the version's downloaded tar.gz.
+ * @param root The mount point.
+ * @returns The restored path, escaped for display.
+ * @throws HekafsError HEKAFS_REFUSED if the target exists and may not be replaced, or its parent is missing.
  */
 export const putBack = async (
 	item: QuarantineItem,
@@ -156,7 +169,7 @@ export const putBack = async (
 	const wanted = to === undefined ? own : Buffer.from(pathFromRoot(to, root));
 	const shown = path.join(root, pathText(wanted));
 	using target = openTarget(root, wanted, shown);
-	// A directory that still exists has lost only its owner, mode or attributes.
+	// A directory that still exists lost only its owner, mode or attributes.
 	const isAdjusted =
 		item.kind === 'metadata' &&
 		item.type === 'directory' &&
@@ -165,7 +178,7 @@ export const putBack = async (
 	const ino = isAdjusted ? inoAt(target.full) : 0n;
 	const requireKept = replace && (async () => replace(fullPath(root, wanted.toString('latin1'))));
 	if (!isAdjusted) await checkTarget(target, shown, item, requireKept);
-	// At the top, where users can't exchange it for another one meanwhile.
+	// Stage in the root directory, where other users cannot swap the staging directory.
 	const aside = mkdtempSync(path.join(root, '.quarantine-'));
 	try {
 		await unpackArchive(archive, 'gzip', aside, signal);
@@ -188,8 +201,11 @@ const fetchItems = async (context: CommandContext): Promise<readonly QuarantineI
 const addList = (group: Command, context: CommandContext): void => {
 	group
 		.command('list')
-		.description('list the versions that are kept')
-		.addHelpText('after', '\nExample: was anything lost in a split brain?\n  hfs_config quarantine list')
+		.description('List the quarantined versions')
+		.addHelpText(
+			'after',
+			'\nExample: check whether a split brain discarded anything\n  hfs_config quarantine list',
+		)
 		.action(
 			context.ends(async () => {
 				const items = await fetchItems(context);
@@ -202,12 +218,9 @@ const addList = (group: Command, context: CommandContext): void => {
 const addShow = (group: Command, context: CommandContext): void => {
 	group
 		.command('show')
-		.description('show why a version is there, and what is in it')
-		.argument('<id>', 'as `quarantine list` shows it')
-		.addHelpText(
-			'after',
-			'\nExample: which versions were there?\n  hfs_config quarantine show 20261127T120000Z-3f2a',
-		)
+		.description('Show why a version was quarantined and what it contains')
+		.argument('<id>', 'an ID from `quarantine list`')
+		.addHelpText('after', '\nExample: inspect a version\n  hfs_config quarantine show 20261127T120000Z-3f2a')
 		.action(
 			context.ends(async (id: string) => {
 				await withArchive(context, id, async (item, archive) => {
@@ -222,13 +235,13 @@ const addShow = (group: Command, context: CommandContext): void => {
 const addRestore = (group: Command, context: CommandContext): void => {
 	group
 		.command('restore')
-		.description('put a version back, with owner, mode, times and attributes; it stays in the quarantine')
-		.argument('<id>', 'as `quarantine list` shows it')
-		.option('--to <path>', 'below the mount point (default: where it was)')
-		.option('--replace', 'also when there is a file: that stays in its history')
+		.description('Restore a version with its metadata; it also stays in the quarantine')
+		.argument('<id>', 'an ID from `quarantine list`')
+		.option('--to <path>', 'destination below the mount point (default: the original path)')
+		.option('--replace', 'replace an existing file, which stays in the history')
 		.addHelpText(
 			'after',
-			'\nExample: beside the one that stayed, to compare them\n  hfs_config quarantine restore 20261127T120000Z-3f2a --to tenants/XYZZY/uid_range.lost',
+			'\nExample: restore under another name, to compare both versions\n  hfs_config quarantine restore 20261127T120000Z-3f2a --to tenants/XYZZY/lost',
 		)
 		.action(
 			context.ends(async (id: string, options: {to?: string; replace?: boolean}) => {
@@ -245,7 +258,7 @@ const addRestore = (group: Command, context: CommandContext): void => {
 						context.signal,
 					),
 				);
-				const text = `restored as ${target}`;
+				const text = `Restored ${target}`;
 				context.terminal.out(context.json() ? toJsonText({text}) : `${text}\n`);
 				return EXIT.ok;
 			}),
@@ -255,22 +268,22 @@ const addRestore = (group: Command, context: CommandContext): void => {
 const addPurge = (group: Command, context: CommandContext): void => {
 	group
 		.command('purge')
-		.description('remove versions for good')
-		.argument('[id...]', 'as `quarantine list` shows them')
-		.option('--all', 'all that are there')
-		.addHelpText('after', '\nExample: none of them is needed any more\n  hfs_config quarantine purge --all')
+		.description('Delete versions permanently')
+		.argument('[id...]', 'IDs from `quarantine list`')
+		.option('--all', 'delete all versions')
+		.addHelpText('after', '\nExample: empty the quarantine\n  hfs_config quarantine purge --all')
 		.action(
 			context.ends(async (ids: readonly string[], {all = false}: {all?: boolean}) => {
 				if (all === ids.length > 0)
-					throw new HekafsError('HEKAFS_USAGE', 'either versions are named, or --all', {
+					throw new HekafsError('HEKAFS_USAGE', 'specify either version IDs or --all', {
 						remedy: 'List them with: hfs_config quarantine list',
 					});
 				const known = (await fetchItems(context)).map(({id}) => id);
 				const unknown = ids.find(id => !known.includes(id));
 				if (unknown !== undefined)
 					throw refuse(
-						`there is no '${unknown}' in the quarantine`,
-						'List what there is with: hfs_config quarantine list',
+						`'${unknown}' is not in the quarantine`,
+						'List the versions with: hfs_config quarantine list',
 					);
 				await operate(context, '/v1/quarantine', {action: 'purge', ids: all ? known : ids});
 				return EXIT.ok;
@@ -278,10 +291,11 @@ const addPurge = (group: Command, context: CommandContext): void => {
 		);
 };
 
+/** Registers `hfs_config quarantine` and its subcommands. */
 export const addQuarantine: AddCommand = (program, context) => {
 	const group = program
 		.command('quarantine')
-		.description('versions that lost in a split brain')
+		.description('Manage the file versions that lost in a split brain')
 		.helpCommand(false);
 	for (const add of [addList, addShow, addRestore, addPurge]) add(group, context);
 };

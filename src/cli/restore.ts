@@ -1,4 +1,4 @@
-/** `hfs_config restore`: restores a version of one file, removed files, or the whole tree from an archive of `backup`. */
+/** `hfs_config restore`: restores one version of a file, deleted files, or the whole tree from a backup archive. */
 import {isUtf8} from 'node:buffer';
 import {randomUUID} from 'node:crypto';
 import {
@@ -31,6 +31,7 @@ import {backUp, latin1Text} from './backup.ts';
 import {type AddCommand, type CommandContext, operate} from './context.ts';
 import {fetchVersion, fetchVersions, fromHere, requireKept, type Version} from './history.ts';
 import {fetchStatusAtRest} from './status.ts';
+import {formatCount} from './format.ts';
 import {progressOn} from './terminal.ts';
 
 const MAX_LINE_BYTES = 64 * 1024;
@@ -43,24 +44,26 @@ const goneSchema = z.object({
 		.object({mode: z.int().min(0).max(0o7777), uid: z.int().nonnegative(), gid: z.int().nonnegative()})
 		.optional(),
 });
-/** The fate of a missing name: whether its file was renamed and, if known, the owner and mode of a directory that had it. */
+/**
+ * What the journals record about a missing path: whether it was renamed and, for a directory, its last owner and mode.
+ */
 type Gone = Omit<z.infer<typeof goneSchema>, 'path'>;
 type GoneNames = ReadonlyMap<string, Gone>;
 
-/** Asks the journals for the fate of missing names. */
+/** Looks up missing paths in the journals. */
 const fetchGone = async (context: CommandContext, paths: readonly string[]): Promise<GoneNames> => {
 	const gone = new Map<string, Gone>();
 	if (paths.length === 0) return gone;
 	await operate(context, '/v1/gone', {paths}, line => {
 		const decoded = decodeJson(Buffer.from(line), goneSchema, MAX_LINE_BYTES);
 		if (!decoded.ok)
-			throw new HekafsError('HEKAFS_PEER_INVALID', `hekafsd's line is not valid: ${decoded.problem}`);
+			throw new HekafsError('HEKAFS_PEER_INVALID', `invalid response from hekafsd: ${decoded.problem}`);
 		gone.set(decoded.value.path, decoded.value);
 	});
 	return gone;
 };
 
-/** The missing directories above these files, outermost first. */
+/** Lists the missing ancestor directories of the files (absolute paths), outermost first. */
 export const missingAbove = (files: readonly string[]): readonly string[] => {
 	const missing = new Set<string>();
 	for (const file of files)
@@ -73,17 +76,17 @@ export const missingAbove = (files: readonly string[]): readonly string[] => {
 	return [...missing].toSorted();
 };
 
-/** A path for people. */
+/** Escapes a path for display. */
 const shownOf = (file: string): string => pathText(Buffer.from(file));
 
 const notWritten = (file: string, cause: unknown): HekafsError =>
-	new HekafsError('HEKAFS_REFUSED', `${shownOf(file)} can't be written`, {
+	new HekafsError('HEKAFS_REFUSED', `cannot write ${shownOf(file)}`, {
 		cause,
 		remedy: isCode(cause, 'ENOTDIR', 'ELOOP')
-			? 'A file or a symbolic link has the name of one of its directories: move that away first.'
+			? 'One of its parent directories is now a file or a symbolic link. Move that away first.'
 			: isCode(cause, 'EINVAL', 'EFBIG')
-				? 'A validator refuses it: .hekafs/rejected says why.'
-				: 'Are writes admitted? Look with: hfs_config status',
+				? 'A validator rejected it. See .hekafs/rejected for the reason.'
+				: 'Check that writes are allowed: hfs_config status',
 	});
 
 const placeOf = (root: string, file: string): ResolvedPath =>
@@ -95,7 +98,10 @@ interface Permissions {
 	readonly gid: number;
 }
 
-/** Lets `use` work with an open file or directory, then gives that its owner and mode, whatever has its name by now. */
+/**
+ * Opens a file or directory, calls `use`, then sets owner and mode through the descriptor, so that a concurrent rename
+ * cannot redirect them.
+ */
 const openAndGive = (
 	full: Buffer,
 	flags: number,
@@ -113,8 +119,9 @@ const openAndGive = (
 };
 
 /**
- * Lets `use` write at a place of the tree. Follows no symbolic link: the owner of a directory above could lead root elsewhere with one.
- * @throws HekafsError HEKAFS_REFUSED
+ * Resolves a path in the tree and calls `use` to write there. Follows no symbolic links, because the owner of a parent
+ * directory could use one to redirect root's write.
+ * @throws HekafsError HEKAFS_REFUSED if resolving or writing fails.
  */
 const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T): T => {
 	try {
@@ -126,11 +133,13 @@ const writeAt = <T>(root: string, file: string, use: (place: ResolvedPath) => T)
 };
 
 /**
- * Makes directories, outermost first, and lets `fill` put files into them. Then each gets its former owner and mode, innermost first, so
- * that a user who may enter one finds everything below it complete. This also happens when `fill` fails, since the directories exist the
- * next time.
- * @param say called with a line for each
- * @returns the directories whose former owner and mode are unknown; only root can enter them
+ * Creates directories with mode 0700, calls `fill`, then restores their former owners and modes. That goes innermost
+ * first, so that a user who can enter a directory sees it complete. It also happens if `fill` fails, because a second
+ * run would find the directories and skip them.
+ * @param directories Absolute paths, outermost first.
+ * @param log Receives one line per directory.
+ * @returns The directories whose former owner and mode are unknown; they stay accessible to root only.
+ * @throws HekafsError HEKAFS_REFUSED if a directory cannot be created or its owner set; any error of `fill`.
  */
 export const withDirectories = async (
 	root: string,
@@ -138,7 +147,7 @@ export const withDirectories = async (
 	gone: GoneNames,
 	{fill, say}: {readonly fill: () => void | Promise<void>; readonly say: (line: string) => void},
 ): Promise<readonly string[]> => {
-	/** With their inode numbers: who may rename one could put somebody else's directory in its place. */
+	/** Inode numbers by path, to detect a directory that a user has swapped in by renaming. */
 	const made = new Map<string, bigint>();
 	const closed: string[] = [];
 	const problems: unknown[] = [];
@@ -153,7 +162,7 @@ export const withDirectories = async (
 	} finally {
 		for (const [directory, ino] of [...made].toReversed()) {
 			const was = gone.get(directory)?.directory;
-			const begin = `${shownOf(directory)} was missing and is made`;
+			const begin = `Created directory ${shownOf(directory)}`;
 			try {
 				if (was !== undefined)
 					writeAt(root, directory, ({full}) =>
@@ -161,18 +170,18 @@ export const withDirectories = async (
 					);
 			} catch (error) {
 				problems.push(error);
-				// The next run finds the directory, and does not know that this is left to do.
+				// A second run would find the directory and skip it, so print the manual fix.
 				const {uid, gid, mode} = was!;
 				say(
-					`${begin}, for root alone still. Once writes are admitted: chown ${uid}:${gid}, chmod ${mode.toString(8)}`,
+					`${begin}, still for root only. Once writes are allowed, run: chown ${uid}:${gid}, chmod ${mode.toString(8)}`,
 				);
 				continue;
 			}
 			if (was === undefined) closed.push(directory);
 			say(
 				was === undefined
-					? `${begin}, for root alone: how it was is not known. Set its owner and mode`
-					: `${begin}, with its owner and mode`,
+					? `${begin} for root only: its former owner and mode are unknown. Set them manually.`
+					: `${begin} with its former owner and mode.`,
 			);
 		}
 	}
@@ -180,15 +189,19 @@ export const withDirectories = async (
 	return closed;
 };
 
-/** Scripts must notice that something is left to do. @param left directories that stay closed, files that can't be restored */
+/**
+ * Returns EXIT.degraded if the restore left anything to fix, so that scripts notice.
+ * @param left Lists of leftovers, such as root-only directories and skipped files.
+ */
 export const exitOfRestore = (...left: ReadonlyArray<readonly unknown[]>): ExitCode =>
 	left.every(({length}) => length === 0) ? EXIT.ok : EXIT.degraded;
 
 /**
- * Puts a version in its place as a whole, with its owner and mode.
- * @param isNew whether it is to replace nothing
- * @returns whether it is there: false when something else is
- * @throws HekafsError HEKAFS_REFUSED
+ * Writes a version atomically, with its owner and mode.
+ * @param file Absolute path below `root`.
+ * @param isNew If true, an existing file is not replaced.
+ * @returns False if `isNew` is set and the file exists.
+ * @throws HekafsError HEKAFS_REFUSED if the write fails.
  */
 export const putVersion = (
 	root: string,
@@ -215,29 +228,30 @@ export const putVersion = (
 
 interface RestoreRemovedOptions {
 	readonly dryRun: boolean;
-	/** Asks whether to go on; rejects when the answer is no. */
+	/** Asks for confirmation; rejects if the user declines. */
 	readonly confirm: () => Promise<void>;
 }
 
-/** A file that is not there, in its newest version. */
+/** A missing file and its newest version. */
 interface Absent {
 	readonly file: string;
 	readonly version: Version;
 }
 
-/** What `fetchVersion` says of a version that is gone. */
+/** The errors of `fetchVersion` for a version that has been pruned. */
 const NOT_KEPT = new Set<HekafsErrorCode>(['HEKAFS_REFUSED', 'HEKAFS_STATE_INVALID']);
 
-/** A file that can't be restored. */
+/** A file that cannot be restored. */
 interface SkippedFile {
 	readonly path: string;
 	readonly why: string;
 }
 
 /**
- * Finds which files are not there. One behind a symbolic link counts as there, as when a directory was renamed and a link has its former
- * name; but nothing can be made behind a link.
- * @param top the path that the versions were asked for
+ * Finds the versions whose files are missing. A file that is reachable through a symbolic link counts as present, as
+ * when a directory was renamed and a link has its former name. A missing file behind a link cannot be restored.
+ * @param top Absolute path that the versions were requested for.
+ * @returns The files to restore, and those to skip with the reason.
  */
 export const absentAmong = (
 	versions: readonly Version[],
@@ -246,7 +260,7 @@ export const absentAmong = (
 	const absent: Absent[] = [];
 	const left: SkippedFile[] = [];
 	for (const version of versions) {
-		// hekafsd 0.2.0, which may run still, sends the path alone.
+		// hekafsd 0.2.0, which may still be running, sends no `pathBytes`.
 		const own =
 			version.pathBytes === '' ? Buffer.from(version.path) : Buffer.from(version.pathBytes, 'base64');
 		if (!isUtf8(own)) {
@@ -261,15 +275,15 @@ export const absentAmong = (
 			if (isCode(error, 'ENOENT')) absent.push({file, version});
 			else if (!isCode(error, 'ENOTDIR')) throw error;
 			else if (!existsSync(file))
-				left.push({path: shownOf(path.relative(root, file)), why: 'one of its directories is none any more'});
+				left.push({path: shownOf(path.relative(root, file)), why: 'a parent is no longer a directory'});
 		}
 	}
 	return {absent, left};
 };
 
 /**
- * `hfs_config restore PATH` without a version: restores the files that were removed there, each in its newest version.
- * @throws HekafsError HEKAFS_REFUSED when nothing was removed there, or writes are refused
+ * `hfs_config restore PATH` without a version: restores the newest version of each deleted file at or below PATH.
+ * @throws HekafsError HEKAFS_REFUSED if no file is missing, or writes are refused.
  */
 const restoreRemoved = async (
 	context: CommandContext,
@@ -278,7 +292,7 @@ const restoreRemoved = async (
 ): Promise<ExitCode> => {
 	const {mountpoint: root} = (await fetchStatusAtRest(context)).report;
 	const versions = await fetchVersions(context, what);
-	// For a directory there is one version of each file, with its path; for a file there are all of its versions, newest last.
+	// A directory yields the newest version of each file, with its path. A file yields all its versions, oldest first.
 	const ofFile = versions.filter(version => version.path === '').slice(-1);
 	const top = path.resolve(root, what);
 	const {absent, left: unmakeable} = absentAmong(ofFile.length > 0 ? ofFile : versions, {root, top});
@@ -292,14 +306,14 @@ const restoreRemoved = async (
 	const nameOf = (file: string): string => shownOf(path.relative(root, file));
 	const out = (text: string): void => (context.json() ? undefined : context.terminal.out(text));
 	if (missing.length === 0 && left.length === 0)
-		throw new HekafsError('HEKAFS_REFUSED', `nothing is missing at ${what}`, {
+		throw new HekafsError('HEKAFS_REFUSED', `no deleted files at ${what}`, {
 			remedy:
-				'To take a change back, or for a file that was renamed, give the version, too: PATH@VERSION, as hfs_config history PATH lists them.',
+				'To revert a change or restore a renamed file, use PATH@VERSION. List the versions with: hfs_config history PATH',
 		});
-	for (const {file, version} of missing) out(`make    ${nameOf(file)}, as of ${version.time}\n`);
-	for (const {path: of, why} of left) out(`can't make ${of}: ${why}\n`);
+	for (const {file, version} of missing) out(`create  ${nameOf(file)}, as of ${version.time}\n`);
+	for (const {path: of, why} of left) out(`Cannot restore ${of}: ${why}\n`);
 	if (missing.length < absent.length)
-		out(`${absent.length - missing.length} files that were renamed stay away\n`);
+		out(`Skipped ${formatCount(absent.length - missing.length, 'renamed file')}.\n`);
 	const tell = (restored: readonly Absent[], closed: readonly string[]): void => {
 		const told = restored.map(({file, version: {time, version}}) => ({path: nameOf(file), time, version}));
 		if (context.json()) context.terminal.out(toJsonText({files: told, closed, left}));
@@ -309,16 +323,16 @@ const restoreRemoved = async (
 		return EXIT.ok;
 	}
 	if (missing.length > 0) await confirm();
-	// Before anything is written: the history is limited, and each restored file is kept anew.
+	// Fetch all contents first: each restored file adds a version, which may prune others from the history.
 	const contents = new Map<Version, Buffer>();
 	for (const {file, version} of missing)
 		try {
 			contents.set(version, (await fetchVersion(context, `${file}@${version.version}`)).content);
 		} catch (error) {
 			if (!(error instanceof HekafsError) || !NOT_KEPT.has(error.code)) throw error;
-			const why = 'its content is not kept any more';
+			const why = 'its content is no longer in the history';
 			left.push({path: nameOf(file), why});
-			out(`can't make ${nameOf(file)}: ${why}\n`);
+			out(`Cannot restore ${nameOf(file)}: ${why}\n`);
 		}
 	const restored: Absent[] = [];
 	const directories = missingAbove(
@@ -332,13 +346,13 @@ const restoreRemoved = async (
 				const content = contents.get(version);
 				if (content === undefined) continue;
 				if (putVersion(root, file, version, {content, isNew: true})) restored.push(each);
-				else out(`${nameOf(file)} is there again and stays\n`);
+				else out(`Skipped ${nameOf(file)}: it exists again.\n`);
 			}
 		},
 	});
 	tell(restored, closed);
 	out(
-		`${restored.length} files are back; no history is kept of empty directories, links, and files above 512 KiB\n`,
+		`Restored ${formatCount(restored.length, 'file')}. The history does not cover empty directories, links, or files above 512 KiB.\n`,
 	);
 	return exitOfRestore(closed, left);
 };
@@ -368,17 +382,21 @@ const restoreVersion = async (
 		return exitOfRestore(closed);
 	};
 	if (dryRun) {
-		say(`${isThere ? 'replace' : 'make   '} ${file}, as of ${version.time}`);
+		say(`${isThere ? 'replace' : 'create '} ${file}, as of ${version.time}`);
 		return tell([]);
 	}
 	const directories = missingAbove([file]);
 	const closed = await withDirectories(root, directories, await fetchGone(context, directories), {
 		fill() {
 			if (!putVersion(root, file, version, {content, isNew: !isThere}))
-				throw new HekafsError('HEKAFS_REFUSED', `${file} was made just now, and stays as it is`, {
-					remedy: 'Look at it, then run the same again.',
-				});
-			say(`${file} is as it was at ${version.time}`);
+				throw new HekafsError(
+					'HEKAFS_REFUSED',
+					`${file} was created during the restore and was not replaced`,
+					{
+						remedy: 'Check the file, then run the command again.',
+					},
+				);
+			say(`Restored ${file} to its version of ${version.time}`);
 		},
 		say,
 	});
@@ -387,8 +405,9 @@ const restoreVersion = async (
 
 const changeText = ({what, path: name, kind, linkOf}: RestoreAction): string => {
 	const shown = name === '' ? '.' : latin1Text(name);
-	if (linkOf !== undefined) return `${what.padEnd(7)} ${shown}, as a hard link to ${latin1Text(linkOf)}\n`;
-	return `${what.padEnd(7)} ${shown}${kind === 'directory' ? '/' : ''}\n`;
+	const action = (what === 'make' ? 'create' : what).padEnd(7);
+	if (linkOf !== undefined) return `${action} ${shown}, as a hard link to ${latin1Text(linkOf)}\n`;
+	return `${action} ${shown}${kind === 'directory' ? '/' : ''}\n`;
 };
 
 const countsOf = (changes: readonly RestoreAction[]): Readonly<Record<RestoreAction['what'], number>> => {
@@ -401,25 +420,29 @@ const countsText = (unpacked: Unpacked): string => {
 	const {make, replace: replaced, adjust, remove} = countsOf(unpacked.plan.changes);
 	const extra = unpacked.plan.extra.length;
 	return [
-		`${make} to make, ${replaced} to replace, ${adjust} directories to adjust, ${remove} to remove, ${unpacked.plan.same} as they should be`,
-		...(extra === 0 ? [] : [`${extra} are not in the archive and stay (--delete removes them)`]),
+		`${make} to create, ${replaced} to replace, ${formatCount(adjust, 'directory', 'directories')} to adjust, ${remove} to remove, ${unpacked.plan.same} unchanged`,
+		...(extra === 0 ? [] : [`${extra} not in the archive (use --delete to remove)`]),
 	].join('; ');
 };
 
-/** @param again the command to run again when there is no terminal */
+/**
+ * Asks the user to confirm the restore.
+ * @param command The command line to suggest if there is no terminal.
+ * @throws HekafsError HEKAFS_USAGE without a terminal; HEKAFS_REFUSED if the user declines.
+ */
 const confirm = async ({terminal, signal}: CommandContext, again: string): Promise<void> => {
-	const typed = await terminal.ask('Type restore to go on: ', signal);
+	const typed = await terminal.ask('Type restore to continue: ', signal);
 	if (typed === undefined)
-		throw new HekafsError('HEKAFS_USAGE', 'this has to be confirmed, and nobody is here to be asked', {
-			remedy: `Look with --dry-run, then: ${again} --yes`,
+		throw new HekafsError('HEKAFS_USAGE', 'confirmation required, but stdin is not a terminal', {
+			remedy: `Preview the changes with --dry-run, then run: ${again} --yes`,
 		});
 	if (typed.trim() !== 'restore')
-		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: '${typed.trim()}' was typed, not 'restore'`, {
+		throw new HekafsError('HEKAFS_REFUSED', `not confirmed: expected 'restore', got '${typed.trim()}'`, {
 			remedy: 'Nothing was changed.',
 		});
 };
 
-/** The file in which the present tree is saved. */
+/** Returns the path for the safety backup of the current tree. */
 const keptFile = (file: string, directory: string): string => {
 	const time = new Date().toISOString().replaceAll(/[:.]/g, '-');
 	const ending = /(\.tar(\.zst|\.gz)?|\.tgz)$/.exec(file)![0];
@@ -429,8 +452,8 @@ const keptFile = (file: string, directory: string): string => {
 const writableRoot = async (context: CommandContext, dryRun: boolean): Promise<string> => {
 	const {report} = await fetchStatusAtRest(context);
 	if (report.gate.state === 'open' || dryRun) return report.mountpoint;
-	throw new HekafsError('HEKAFS_REFUSED', 'writes are refused now, so nothing can be restored', {
-		remedy: 'What to do tells: hfs_config status. Nothing was changed.',
+	throw new HekafsError('HEKAFS_REFUSED', 'cannot restore while writes are refused', {
+		remedy: 'Nothing was changed. For the cause, run: hfs_config status',
 	});
 };
 
@@ -454,13 +477,15 @@ const tellChanges = (context: CommandContext, unpacked: Unpacked, {kept, left}: 
 };
 
 interface CarriedOut {
-	/** The archive of the tree as it was before; null when nothing was replaced. */
+	/** Path of the safety backup; null if none was needed. */
 	readonly kept: string | null;
-	/** Paths, as bytes, that others have changed meanwhile: they stay as they are. */
+	/**
+	 * Paths (latin1 strings of bytes) that were skipped because they changed concurrently or a validator rejected them.
+	 */
 	readonly left: readonly string[];
 }
 
-/** Shows the changes, has them confirmed, saves the present tree, makes the changes. */
+/** Prints the changes, asks for confirmation, backs up the current tree, and applies the changes. */
 const carryOut = async (
 	context: CommandContext,
 	unpacked: Unpacked,
@@ -482,17 +507,17 @@ const carryOut = async (
 	let kept: string | null = null;
 	if (changes.some(({what}) => what !== 'make')) {
 		kept = keptFile(file, options.keep ?? path.dirname(file));
-		// This archive need not be as of one moment: the restore does not replace what others change meanwhile.
+		// The safety backup need not be consistent, because the restore skips files that change concurrently.
 		const {warnings} = await backUp(context, {file: kept, waitMs: 0, anyMoment: true});
 		for (const line of warnings) context.terminal.err(`hfs_config: ${kept}: ${line}\n`);
-		out(`what is there now is kept in ${kept}\n`);
+		out(`Saved the current tree to ${kept}\n`);
 	}
 	const left = await unpacked.apply();
 	for (const each of left)
 		out(
-			`${latin1Text(each)} stays as it is: somebody has changed it meanwhile, or a validator refuses it (.hekafs/rejected)\n`,
+			`Skipped ${latin1Text(each)}: it changed during the restore, or a validator rejected it (see .hekafs/rejected).\n`,
 		);
-	out(`restored from ${file}\n`);
+	out(`Restored from ${file}\n`);
 	return {kept, left};
 };
 
@@ -518,8 +543,8 @@ const restoreArchive = async (
 		if (blocked !== undefined)
 			throw new HekafsError(
 				'HEKAFS_REFUSED',
-				`${latin1Text(blocked)} is a directory, and something else in the archive`,
-				{remedy: 'Move it away, or let --delete remove it. Nothing was changed.'},
+				`${latin1Text(blocked)} is a directory, but has another type in the archive`,
+				{remedy: 'Move it away, or use --delete to remove it. Nothing was changed.'},
 			);
 		const done = await carryOut(context, unpacked, file, options);
 		tellChanges(context, unpacked, done);
@@ -529,36 +554,40 @@ const restoreArchive = async (
 	}
 };
 
+/** Registers `hfs_config restore`. */
 export const addRestore: AddCommand = (program, context) => {
 	program
 		.command('restore')
-		.description('put a version of a file in its place again, or the whole tree from an archive')
+		.description('Restore a version of a file, deleted files, or the whole tree from a backup')
 		.argument(
 			'<path@version|path|file>',
-			'a version that history lists (4 digits or more); or a path at which something was removed; or an archive of backup: FILE.tar.zst, .tar.gz, .tar',
+			'a version from `history`, a path with deleted files, or a backup archive (.tar.zst, .tar.gz or .tar)',
 		)
-		.option('--dry-run', 'only say what would be changed')
-		.option('--yes', 'do not ask; for scripts')
-		.option('--delete', 'of an archive: also remove what is not in it')
+		.option('--dry-run', 'show the changes without applying them')
+		.option('--yes', 'skip the confirmation')
+		.option('--delete', 'with an archive: also remove files that are not in it')
 		.option(
 			'--keep <dir>',
-			'of an archive: where what is there before is kept (default: beside the archive)',
+			'with an archive: where to save the current tree first (default: next to the archive)',
 			parsePath,
 		)
 		.addHelpText(
 			'after',
 			`
-PATH@VERSION comes back with the owner and mode of then; what it replaces stays in the history.
-Without a version all files come back that were removed at PATH or below it; others stay as they are,
-and what was renamed stays away. Directories that are missing are made with the owner and mode that they
-had. Where no journal tells them the directory is root's alone, which is said, and the exit code is 3.
-So it is when a file can't come back, as behind a symbolic link; the others do.
+PATH@VERSION restores one version with its owner and mode. The replaced content
+stays in the history. PATH@-1 is the version before the current one.
 
-An archive is checked as a whole before anything is changed. Each file is replaced as a whole, with
-owner, mode, times, extended attributes and hard links. What is there before goes into another
-archive first. When it is cut off, run it again: what is right already stays.
+PATH restores all deleted files at or below it, and skips renamed ones. Missing
+directories get their former owner and mode. If the journal no longer has those,
+the directory is accessible to root only, and the exit code is 3. It is also 3
+if a file cannot be restored, for example behind a symbolic link.
 
-Examples: take a change of one file back; bring a removed directory back; see what an archive would change; restore it
+An archive is verified completely, and the current tree is saved to another
+archive, before anything changes. Each file is replaced atomically, with owner,
+mode, times, extended attributes and hard links. If the restore is interrupted,
+run it again.
+
+Examples: revert a file; undelete a directory; preview and restore a backup
   hfs_config restore tenants/XYZZY/uid_range@3f2a91c0
   hfs_config restore tenants/XYZZY
   hfs_config restore /root/before.tar.zst --dry-run
@@ -569,11 +598,11 @@ Examples: take a change of one file back; bring a removed directory back; see wh
 				if (compressionOf(given) !== undefined) return restoreArchive(context, given, options);
 				const flag = (['delete', 'keep'] as const).find(name => options[name] !== undefined);
 				if (flag !== undefined)
-					throw new HekafsError('HEKAFS_USAGE', `--${flag} is for archives`, {
+					throw new HekafsError('HEKAFS_USAGE', `--${flag} applies only to archives`, {
 						remedy: 'Archives are FILE.tar.zst, FILE.tar.gz or FILE.tar. See: hfs_config restore --help',
 					});
 				const what = await fromHere(context, given);
-				if (/@[0-9a-f]+$/.test(what)) return restoreVersion(context, what, options);
+				if (/@([0-9a-f]+|-\d+)$/.test(what)) return restoreVersion(context, what, options);
 				return restoreRemoved(context, what, {
 					dryRun: options.dryRun ?? false,
 					confirm: async () =>

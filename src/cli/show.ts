@@ -1,11 +1,14 @@
-/** `hfs_config volfile` and `plan`: show the volfile in use, and what the daemon would do. They change nothing. */
+/** `hfs_config plan` and `volfile`: read-only views of the daemon's pending repairs and its client volfile. */
 import * as z from 'zod';
 import {EXIT, HekafsError} from '../errors.ts';
 import {toJsonText} from '../http/answers.ts';
 import {queryControl} from '../http/control-client.ts';
 import {type PlanView} from '../http/control.ts';
 import {cleanText, decodeJson} from '../membership/decode.ts';
+import {type StatusReport} from '../membership/report.ts';
 import {type AddCommand} from './context.ts';
+import {formatReasons} from './status-text.ts';
+import {fetchStatus} from './status.ts';
 import {painter, type Paint} from './terminal.ts';
 import {wrap} from '../util/text-table.ts';
 
@@ -17,45 +20,57 @@ const planSchema: z.ZodType<PlanView> = z.object({
 	steps: z.array(z.object({name: text, text, why: text})),
 });
 
-/** The plan for people: a summary, then numbered steps with their reasons. Pure. */
-const planText = (plan: PlanView, paint: Paint, width: number): string =>
-	[
-		...wrap(plan.summary, width, ''),
-		...plan.steps.flatMap(({name, text: what, why}, i) => [
+/** Formats the planned steps, then the open problems, which may need the admin even if no step is planned. */
+const planText = (plan: PlanView, report: StatusReport, paint: Paint, width: number): string => {
+	const hasProblems = report.reasons.length > 0;
+	const summary =
+		hasProblems && plan.steps.length === 0
+			? `Health is ${report.health}, but hekafsd has no repair steps to run.`
+			: plan.summary;
+	return [
+		...wrap(summary, width, ''),
+		...plan.steps.flatMap(({name, text: action, why}, i) => [
 			'',
 			`${i + 1}. ${paint('bold', name)}`,
-			...wrap(what, width, '   '),
+			...wrap(action, width, '   '),
 			...wrap(`because: ${why}`, width, '   '),
 		]),
+		...(hasProblems ? ['', ...formatReasons(report, paint, width)] : []),
 		'',
 	].join('\n');
+};
 
+/** Registers `hfs_config plan`. */
 export const addPlan: AddCommand = (program, context) => {
 	program
 		.command('plan')
-		.description('show what hekafsd would do now and why, doing nothing')
-		.option('--json', 'print it as JSON')
-		.addHelpText('after', '\nExample: before a repair\n  hfs_config plan')
+		.description('Show the repairs that hekafsd would run now, and the open problems; changes nothing')
+		.addHelpText('after', '\nExample: see what hekafsd will do about a problem\n  hfs_config plan')
 		.action(
-			context.ends(async (options: {json?: boolean}) => {
+			context.ends(async () => {
 				const socketPath = context.socketPath();
 				const answer = await queryControl('/v1/plan', {socketPath, signal: context.signal});
 				const decoded = decodeJson(Buffer.from(answer), planSchema, MAX_PLAN_BYTES);
 				if (!decoded.ok)
-					throw new HekafsError('HEKAFS_PEER_INVALID', `hekafsd's plan is not valid: ${decoded.problem}`, {
+					throw new HekafsError('HEKAFS_PEER_INVALID', `invalid plan from hekafsd: ${decoded.problem}`, {
 						remedy: 'Use the hfs_config of the same version as hekafsd.',
 					});
 				const {out, outColours, width} = context.terminal;
-				out(options.json === true ? answer : planText(decoded.value, painter(outColours), width));
+				if (context.json()) out(answer);
+				else {
+					const {report} = await fetchStatus(context);
+					out(planText(decoded.value, report, painter(outColours), width));
+				}
 				return EXIT.ok;
 			}),
 		);
 };
 
+/** Registers `hfs_config volfile`. */
 export const addVolfile: AddCommand = (program, context) => {
 	program
 		.command('volfile')
-		.description('print the client volfile in use, for manual repair')
+		.description('Print the GlusterFS client volfile in use, for manual repairs')
 		.addHelpText(
 			'after',
 			'\nExample: mount the filesystem without hekafsd (bash)\n  glusterfs -f <(hfs_config volfile) /mnt',

@@ -1,24 +1,27 @@
-/** The output of a command: results to standard output, progress and errors to standard error; colours and bars only on a terminal. */
+/**
+ * Terminal I/O for commands: results on standard output, progress and errors on standard error, colour and bars only
+ * on a terminal.
+ */
 import {once} from 'node:events';
 import {createInterface} from 'node:readline/promises';
 import {SingleBar} from 'cli-progress';
 
-/** A command's output streams, and its way to ask the user. */
+/** A command's output streams and prompt. */
 export interface Terminal {
-	/** Writes to standard output as it is. */
+	/** Writes to standard output without adding a newline. */
 	readonly out: (text: string | Uint8Array) => void;
-	/** Writes to standard error as it is. */
+	/** Writes to standard error without adding a newline. */
 	readonly err: (text: string) => void;
 	readonly outColours: boolean;
 	/** Whether earlier output may be cleared. */
 	readonly outIsTerminal: boolean;
 	/** Whether progress may overwrite its own line. */
 	readonly errIsTerminal: boolean;
-	/** Standard error itself, for what moves the cursor; used on a terminal only. */
+	/** The standard error stream, for cursor movement. Used only on a terminal. */
 	readonly errStream: NodeJS.WritableStream;
-	/** Asks a question on standard error and reads a line; undefined when there is no terminal. */
+	/** Prompts on standard error and reads a line. Resolves to undefined without a terminal. */
 	readonly ask: (question: string, signal: AbortSignal) => Promise<string | undefined>;
-	/** Columns of standard output; 100 when it is no terminal. */
+	/** Width of standard output in columns; 100 if it is not a terminal. */
 	readonly width: number;
 }
 
@@ -26,7 +29,7 @@ const ask = async (question: string, signal: AbortSignal): Promise<string | unde
 	if (!process.stdin.isTTY || !process.stderr.isTTY) return undefined;
 	const lines = createInterface({input: process.stdin, output: process.stderr});
 	try {
-		// Node rejects the question after Ctrl-D, and never answers it when the input ends otherwise.
+		// Node rejects `question` after Ctrl-D, but never settles it if the input ends in another way.
 		const ended = once(lines, 'close').then(() => '');
 		return await Promise.race([ended, lines.question(question, {signal})]);
 	} catch (error) {
@@ -37,6 +40,7 @@ const ask = async (question: string, signal: AbortSignal): Promise<string | unde
 	}
 };
 
+/** Creates the terminal for this process's standard streams. Honours NO_COLOR (https://no-color.org). */
 export const processTerminal = (): Terminal => ({
 	out: text => void process.stdout.write(text),
 	err: text => void process.stderr.write(text),
@@ -48,18 +52,23 @@ export const processTerminal = (): Terminal => ({
 	width: Math.max(60, process.stdout.isTTY ? process.stdout.columns : 100),
 });
 
-const CODES = {bold: 1, dim: 2, red: 31, green: 32, yellow: 33} as const;
+const CODES = {bold: 1, dim: 2, red: 31, green: 32, yellow: 33, cyan: 36} as const;
 export type Colour = keyof typeof CODES;
 export type Paint = (colour: Colour, text: string) => string;
 
+/** Returns a function that wraps text in ANSI colour codes, or leaves it unchanged if `colours` is false. */
 export const painter =
 	(colours: boolean): Paint =>
 	(colour, text) =>
 		colours ? `\u001B[${CODES[colour]}m${text}\u001B[0m` : text;
 
-interface ProgressBar {
+/** Shows the progress of an operation on standard error. */
+export interface ProgressDisplay {
+	/** Reports a message or, with counts, the progress of some work. */
 	step(text: string, done: number | undefined, total: number | undefined): void;
-	/** Removes an unfinished line, so that what follows begins at its own. */
+	/** Moves the bar to step `done` of `total`. Prints nothing if standard error is not a terminal. */
+	advance(text: string, done: number, total: number): void;
+	/** Removes the bar, so that further output starts on a clean line. */
 	clear(): void;
 }
 
@@ -70,12 +79,15 @@ export class RateMeter {
 	#startDone = 0;
 	readonly #now: () => number;
 
-	/** @param now milliseconds, monotonic */
+	/** @param now Monotonic clock in milliseconds. */
 	constructor(now: () => number = () => performance.now()) {
 		this.#now = now;
 	}
 
-	/** @returns entries per second since the text was first reported; undefined the first time */
+	/**
+	 * Records a sample.
+	 * @returns Entries per second since the text was first reported; undefined for the first sample.
+	 */
 	take(text: string, done: number): number | undefined {
 		if (text !== this.#text) {
 			this.#text = text;
@@ -88,13 +100,16 @@ export class RateMeter {
 	}
 }
 
-/** `120 done, 340 pending, 45/s` for work that goes on, `3 of 18` for steps, `` for neither. Pure. */
+/**
+ * Formats progress counts: `120 done, 340 pending, 45/s` with a rate, `3 of 18` without, and nothing if there is no
+ * work to count.
+ */
 export const countText = (
 	done: number | undefined,
 	total: number | undefined,
 	rate: number | undefined,
 ): string => {
-	if (done === undefined) return '';
+	if (done === undefined || total === 0) return '';
 	if (total === undefined) return String(done);
 	if (rate === undefined) return `${done} of ${total}`;
 	return `${done} done, ${Math.max(0, total - done)} pending, ${Math.round(rate)}/s`;
@@ -102,64 +117,71 @@ export const countText = (
 
 const BAR_WIDTH = 24;
 
-/** The bar is drawn by cli-progress; its line is removed before anything else is written. */
-const barOn = (terminal: Terminal): ProgressBar => {
+/** Draws a bar with cli-progress, and removes it before printing a message. */
+const createBarDisplay = (terminal: Terminal): ProgressDisplay => {
 	const meter = new RateMeter();
 	let bar: SingleBar | undefined;
+	let lastMessage: string | undefined;
 	const clear = (): void => {
 		bar?.stop();
 		bar = undefined;
 	};
+	const draw = (line: string, done: number, total: number, rate?: number): void => {
+		const count = countText(done, total, rate);
+		const room = Math.max(20, terminal.width - BAR_WIDTH - count.length - 6);
+		const payload = {line: line.slice(0, room), count};
+		lastMessage = undefined;
+		if (bar === undefined) {
+			bar = new SingleBar({
+				stream: terminal.errStream,
+				format: '[{bar}] {count} {line}',
+				barsize: BAR_WIDTH,
+				barCompleteChar: '#',
+				barIncompleteChar: '-',
+				hideCursor: false,
+				clearOnComplete: true,
+				linewrap: false,
+			});
+			bar.start(total, done, payload);
+		} else {
+			bar.setTotal(total);
+			bar.update(done, payload);
+		}
+	};
 	return {
 		clear,
+		advance: draw,
 		step(text, done, total) {
 			const line = text.replaceAll('\n', ' ');
 			const rate = done === undefined ? undefined : meter.take(text, done);
-			if (done === undefined || total === undefined) {
+			if (done !== undefined && total !== undefined && total > 0) draw(line, done, total, rate);
+			else if (line !== lastMessage) {
 				clear();
 				terminal.err(`${line}\n`);
-				return;
-			}
-			const count = countText(done, total, rate);
-			const room = Math.max(20, terminal.width - BAR_WIDTH - count.length - 6);
-			const payload = {line: line.slice(0, room), count};
-			if (bar === undefined) {
-				bar = new SingleBar({
-					stream: terminal.errStream,
-					format: '[{bar}] {count} {line}',
-					barsize: BAR_WIDTH,
-					barCompleteChar: '#',
-					barIncompleteChar: '-',
-					hideCursor: false,
-					clearOnComplete: true,
-					linewrap: false,
-				});
-				bar.start(Math.max(1, total), done, payload);
-			} else {
-				bar.setTotal(Math.max(1, total));
-				bar.update(done, payload);
+				lastMessage = line;
 			}
 		},
 	};
 };
 
-/** One line for each step, and for each change of its figures. */
-const linesOn = (terminal: Terminal): ProgressBar => {
+/** Prints a line whenever the text or its counts change. */
+const createLineDisplay = (terminal: Terminal): ProgressDisplay => {
 	const meter = new RateMeter();
-	let last = '';
+	let lastKey = '';
 	return {
 		clear: () => undefined,
+		advance: () => undefined,
 		step(text, done, total) {
 			const rate = done === undefined ? undefined : meter.take(text, done);
-			const figures = `${text}/${done}/${total}`;
-			if (figures === last) return;
-			last = figures;
+			const key = `${text}/${done}/${total}`;
+			if (key === lastKey) return;
+			lastKey = key;
 			const count = countText(done, total, rate);
 			terminal.err(`${text.replaceAll('\n', ' ')}${count === '' ? '' : ` (${count})`}\n`);
 		},
 	};
 };
 
-/** How far an operation is, on standard error: a bar on a terminal, else one line per step. */
-export const progressOn = (terminal: Terminal): ProgressBar =>
-	terminal.errIsTerminal ? barOn(terminal) : linesOn(terminal);
+/** Creates a progress display on standard error: a bar on a terminal, plain lines otherwise. */
+export const progressOn = (terminal: Terminal): ProgressDisplay =>
+	terminal.errIsTerminal ? createBarDisplay(terminal) : createLineDisplay(terminal);

@@ -485,6 +485,7 @@ export const compose = async (
 				else node.problems.set('port', reasonFor.portInUse(problem));
 			},
 			report: () => reporter.report(),
+			contacts: () => discovery.listContacts(),
 			metrics: async () => reporter.metrics(),
 			// Monitoring is not to see a closed gate for a minute.
 			onWatched: () => loop.resume(),

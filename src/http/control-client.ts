@@ -36,7 +36,7 @@ const printableLine = (text: string): string =>
 
 /** Reads the stream of JSON lines by which hekafsd reports on a long operation. */
 const readControlMessages = (
-	onProgress: (text: string, done: number | undefined, total: number | undefined) => void,
+	onProgress: (text: string, done: number | undefined, total: number | undefined, step?: string) => void,
 	onLine: (text: string) => void = () => undefined,
 	remedy = 'It finishes or undoes the operation when it starts again; then see `hfs_config status`.',
 ): ControlMessageReader => {
@@ -55,10 +55,12 @@ const readControlMessages = (
 		}
 		const fields: Readonly<Record<string, unknown>> =
 			typeof value === 'object' && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
-		const {type, text, done, total, health} = fields;
+		const {type, text, done, total, step, health} = fields;
 		if (type === 'error') end = errorFromBody(value) ?? invalid();
 		else if (typeof text !== 'string') end = invalid();
 		else if (type === 'line') onLine(printableLine(text));
+		else if (type === 'progress' && typeof step === 'string')
+			onProgress(printable(text), countOf(done), countOf(total), step);
 		else if (type === 'progress') onProgress(printable(text), countOf(done), countOf(total));
 		else if (type === 'result') {
 			const known = HEALTHS.find(h => h === health);
@@ -234,7 +236,7 @@ export const queryControl = async (route: string, options: ControlClientOptions)
 export const runControl = async (
 	route: string,
 	body: unknown,
-	onProgress: (text: string, done: number | undefined, total: number | undefined) => void,
+	onProgress: (text: string, done: number | undefined, total: number | undefined, step?: string) => void,
 	options: ControlClientOptions & {readonly onLine?: (text: string) => void},
 ): Promise<ControlResult> =>
 	await withWatch(options, async (signal, alive) => {

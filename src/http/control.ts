@@ -51,7 +51,7 @@ export interface ControlContext {
 	/** Aborted when the asking program ends. A handler that must not stop half-way ignores it. */
 	readonly signal: AbortSignal;
 	/** Reports progress to the asking program. */
-	readonly progress: (text: string, done?: number, total?: number) => void;
+	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** Sends one line of a longer answer. */
 	readonly line: (text: string) => void;
 }
@@ -193,7 +193,14 @@ export const MAX_TOKEN_TTL_MS = 30 * 86_400_000;
 
 /** One line of the answer to a long operation. An empty line only shows that the daemon is alive. */
 export type ControlMessage =
-	| {readonly type: 'progress'; readonly text: string; readonly done?: number; readonly total?: number}
+	| {
+			readonly type: 'progress';
+			readonly text: string;
+			readonly done?: number;
+			readonly total?: number;
+			/** The kind of step, if a step of a server set change is starting. */
+			readonly step?: string;
+	  }
 	| {readonly type: 'line'; readonly text: string}
 	| ({readonly type: 'result'} & ControlResult)
 	| {readonly type: 'error'; readonly code: string; readonly message: string; readonly remedy?: string};

@@ -167,12 +167,13 @@ const answerOperation = async (
 		const result = await route.run(body, {
 			signal,
 			line: text => write({type: 'line', text}),
-			progress: (text, done, total) =>
+			progress: (text, done, total, step) =>
 				write({
 					type: 'progress',
 					text,
 					...(done === undefined ? {} : {done}),
 					...(total === undefined ? {} : {total}),
+					...(step === undefined ? {} : {step}),
 				}),
 		});
 		write({type: 'result', ...result});

@@ -2,6 +2,7 @@
 import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {fingerprintOf, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
+import {type PeerContact} from '../membership/peer-answer.ts';
 import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
 import {
 	type ControlOperations,
@@ -105,6 +106,7 @@ export interface RouteHandlers {
 	readonly onWatched?: () => void;
 	readonly peers: PeerRequests;
 	readonly control: ControlOperations;
+	readonly contacts?: () => readonly PeerContact[];
 	readonly trust: MemberOperations & TrustRequests;
 	readonly locks: LockListing;
 }
@@ -176,7 +178,14 @@ const operation = (
 });
 
 /** Only for root, who alone can open the Unix socket. */
-const controlRoutes = ({control, locks}: RouteHandlers): readonly Route[] => [
+const controlRoutes = ({control, locks, contacts}: RouteHandlers): readonly Route[] => [
+	{
+		kind: 'text',
+		path: '/v1/contacts',
+		doors: SOCKET,
+		contentType: JSON_TYPE,
+		text: () => toJsonText(contacts?.() ?? []),
+	},
 	operation('/v1/serve', async (body, context) => await control.serve(parseServeRequest(body), context)),
 	operation('/v1/retire', async (body, context) => await control.retire(parseRetireRequest(body), context)),
 	operation(

@@ -1,4 +1,4 @@
-/** The commands and options of a program as data, read from its commander tree, for manual pages and completion. */
+/** Extracts a program's commands and options from its commander tree, for manual pages and shell completion. */
 import {type Argument, type Command, type Option} from 'commander';
 
 export interface OptionModel {
@@ -6,16 +6,16 @@ export interface OptionModel {
 	readonly flags: string;
 	/** `--run`. */
 	readonly long: string;
-	/** Name of its value, `dir`; undefined: it takes none. */
+	/** Name of the option's value, such as `dir`; undefined for a boolean flag. */
 	readonly value: string | undefined;
-	/** With the default, as the help shows it. */
+	/** Includes the default value, as in the help. */
 	readonly description: string;
 }
 
 export interface ArgumentModel {
 	readonly name: string;
 	readonly description: string;
-	/** The allowed words; empty when any text is allowed. */
+	/** The allowed values; empty if any value is allowed. */
 	readonly choices: readonly string[];
 }
 
@@ -26,13 +26,13 @@ export interface CommandModel {
 	readonly description: string;
 	readonly options: readonly OptionModel[];
 	readonly arguments: readonly ArgumentModel[];
-	/** The text after the help, mostly examples. Lines without an indent are headings. */
+	/** The text after the help, mostly examples. Indented lines are commands. */
 	readonly after: string;
-	/** Without hidden commands. */
+	/** Excludes hidden commands. */
 	readonly commands: readonly CommandModel[];
 }
 
-/** Text that was added with addHelpText('after'), which commander only gives together with the rest. */
+/** Extracts the text added with addHelpText('after'). Commander exposes it only as part of the full help output. */
 const afterHelp = (command: Command): string => {
 	let text = '';
 	command.configureOutput({
@@ -46,7 +46,8 @@ const afterHelp = (command: Command): string => {
 };
 
 /**
- * @param parents names of the programs and commands before it, with a space after each
+ * Builds the model of a command and its subcommands.
+ * @param parents Names of the parent commands, each followed by a space.
  */
 export const commandModel = (command: Command, parents = ''): CommandModel => {
 	const help = command.createHelp();
@@ -72,7 +73,7 @@ export const commandModel = (command: Command, parents = ''): CommandModel => {
 	};
 };
 
-/** Every command below, those in groups too, with the words that call it: `['history', 'show']`. */
+/** Lists all runnable commands with their command paths, such as `['quarantine', 'show']`. */
 export const leafCommands = (
 	model: CommandModel,
 	words: readonly string[] = [],

@@ -1,13 +1,14 @@
 /**
- * All manual pages, made from the same commands and options as the help: hfs_config(8), hekafsd(8), hekafs(7), and those of the helpers
- * of mount(8) and umount(8).
+ * The manual pages hfs_config(8), hekafsd(8), mount.hekafs(8) and hekafs(7). Commands and options come from the same
+ * definitions as `--help`.
  */
 import {type Command} from 'commander';
 import {REASON_CODES} from '../../membership/reason.ts';
 import {SENTINELS} from '../../overlay/virtual/sentinels.ts';
 import {daemonCommand} from '../../settings/daemon-command.ts';
 import {VERSION} from '../../version.ts';
-import {buildProgram, EXIT_TEXTS} from '../program.ts';
+import {buildProgram} from '../program.ts';
+import {EXIT_TEXTS} from '../help.ts';
 import {type Terminal} from '../terminal.ts';
 import {
 	type ArgumentModel,
@@ -23,7 +24,7 @@ const optionTerms = (options: readonly OptionModel[]): Block =>
 const argumentTerms = (list: readonly ArgumentModel[]): Block[] =>
 	list.length === 0 ? [] : [terms(...list.map(({name, description}) => [name, description] as const))];
 
-/** Splits the text after the help: indented lines are commands, the others are paragraphs with empty lines between them. */
+/** Converts the text after the help to blocks: indented lines become code, the rest paragraphs. */
 const afterBlocks = (after: string): Block[] => {
 	const blocks: Block[] = [];
 	let lines: string[] = [];
@@ -51,7 +52,7 @@ const commandBlocks = (words: readonly string[], model: CommandModel): Block[] =
 	...afterBlocks(model.after),
 ];
 
-/** The text between a program's help and its examples: each part is a section of its own. */
+/** The part of the text after the help that precedes the examples. */
 const remarks = (after: string): Block[] => afterBlocks(after.slice(0, after.indexOf('Examples:')));
 const examples = (after: string): Block[] => afterBlocks(after.slice(after.indexOf('Examples:')));
 
@@ -63,14 +64,14 @@ const exitSection: readonly [string, readonly Block[]] = [
 const configPage = (model: CommandModel): Page => ({
 	name: 'hfs_config',
 	section: 8,
-	summary: 'direct the config filesystem of this cluster',
+	summary: "manage the cluster's configuration filesystem",
 	sections: [
 		['SYNOPSIS', [code('hfs_config [--run DIR | --socket PATH] COMMAND')]],
 		[
 			'DESCRIPTION',
 			[
 				text(
-					'`hfs_config` talks to the hekafsd of this node over its Unix socket, which only root may open. Results are on standard output, progress and errors on standard error; an error is followed by a line that says what to do. Every command takes `--json`; then standard output holds one JSON document, `{"error": …}` in case of an error. Colours are used on a terminal only, and not when `NO_COLOR` is set.',
+					'`hfs_config` controls the local hekafsd through its Unix socket, which requires root; `status` also works for other users. Results go to standard output, progress and errors to standard error. Every command accepts `--json`, which prints one JSON document, or `{"error": …}` on failure. Colour is used only on a terminal, and never if `NO_COLOR` is set.',
 				),
 			],
 		],
@@ -85,17 +86,17 @@ const configPage = (model: CommandModel): Page => ({
 const daemonPage = (model: CommandModel): Page => ({
 	name: 'hekafsd',
 	section: 8,
-	summary: "mount the cluster's configuration and keep it right",
+	summary: 'mount and repair the replicated configuration filesystem',
 	sections: [
 		['SYNOPSIS', [code('hekafsd [OPTIONS]')]],
 		[
 			'DESCRIPTION',
 			[
 				text(
-					'`hekafsd` runs on every node. It mounts the config filesystem at `/etc/hekafs` and, on a config server, runs the brick. Writes are admitted only while it is certain that they reach the current server set; else they are refused with EROFS, and `/etc/hekafs/.hekafs/reason` says why and what to do.',
+					'`hekafsd` runs on every node. It mounts the config filesystem at `/etc/hekafs` and, on a config server, runs the brick. It allows writes only while they are certain to reach the current server set. Otherwise they fail with EROFS, and `/etc/hekafs/.hekafs/reason` gives the cause and the remedy.',
 				),
 				text(
-					'It prints a line that begins with `hekafsd: mounted` when the overlay is mounted. SIGTERM and SIGINT end it: overlay, private mount, brick and self-heal daemon go. After SIGKILL or a crash, programs wait for the next `hekafsd`, and go on with what they have open. systemd starts it; with `--daemonize` it starts by itself. If none comes within 30 s, they get ENOTCONN.',
+					'It prints a line that begins with `hekafsd: mounted` once the overlay is mounted. On SIGTERM or SIGINT it unmounts the overlay and the private mount, and stops the brick and the self-heal daemon. After SIGKILL or a crash, clients block until a new `hekafsd` takes over, and their open files stay valid. systemd restarts it; with `--daemonize` it restarts itself. If no new daemon starts within 30 s, clients get ENOTCONN.',
 				),
 			],
 		],
@@ -113,7 +114,7 @@ const daemonPage = (model: CommandModel): Page => ({
 						'validators, and hooks in `hooks.d`. Each file and its whole path must be writable by root only. Validators run as `--validator-user`, hooks as root.',
 					],
 					['/etc/hekafs', 'the configuration; see hekafs(7).'],
-					['/var/lib/hekafs', 'state and bricks; must outlive a reboot.'],
+					['/var/lib/hekafs', 'state and bricks; must persist across reboots.'],
 					[
 						'/var/lib/hekafs/node.pem',
 						'private key and certificate of this node, generated at the first start. hekafsd refuses to start if another user can access it.',
@@ -128,25 +129,26 @@ const daemonPage = (model: CommandModel): Page => ({
 	seeAlso: ['hfs_config(8)', 'mount.hekafs(8)', 'hekafs(7)', 'glusterd(8)'],
 });
 
-/** The content of each virtual file; a file without an entry does not compile. */
+/** Describes each virtual file. The type makes a missing entry a compile error. */
 const SENTINEL_TEXTS: Record<(typeof SENTINELS)[number]['name'], string> = {
-	healthy: 'exists while writes are admitted, all servers are up and nothing is pending.',
-	writable: 'exists while writes are admitted.',
-	degraded: 'exists while writes are admitted, but redundancy is not complete; content as `reason`.',
-	reason: 'empty while healthy; else a line for each reason: code, sentence, what to do, separated by tabs.',
+	healthy: 'exists while writes are allowed, all servers are up and no heals are pending.',
+	writable: 'exists while writes are allowed.',
+	degraded: 'exists while writes are allowed but redundancy is reduced; same content as `reason`.',
+	reason:
+		'empty while healthy; otherwise one line per problem: code, description and remedy, separated by tabs.',
 	status: 'the status report as JSON, the same as GET /v1/status.',
-	members: 'a line for each other member: UUID, address, connected or disconnected.',
-	servers: 'a line for each config server: UUID, address, up or down.',
-	epoch: 'the number of the server set, 0 while there is none.',
-	version: 'the version of the content: for each node the number of its last change that is known here.',
+	members: 'one line per other member: UUID, address, connected or disconnected.',
+	servers: 'one line per config server: UUID, address, up or down.',
+	epoch: 'the number of the current server set, or 0 if there is none.',
+	version: 'the version vector of the content: the last change from each node that this node knows of.',
 	heals: 'the numbers of pending heals and of files in split brain, or unknown.',
-	metrics: 'figures as Prometheus text.',
+	metrics: 'metrics in the Prometheus text format.',
 	rejected:
-		'for root alone: the last contents that validators refused on this node; time, path, validator, message, separated by tabs.',
-	control: 'for root to write one word to: verify, heal, remount.',
+		'root only: the latest writes that validators rejected on this node; time, path, validator and message, separated by tabs.',
+	control: 'root only: write verify, heal or remount to run that command.',
 };
 
-/** A change that is safe beside those of other nodes, for sh. */
+/** A read-modify-write in sh that is safe against concurrent updates from other nodes. */
 export const LOCKED_UPDATE: readonly string[] = [
 	'(umask 077; : >>/etc/hekafs/tenants/.lock) || exit',
 	'exec 9>>/etc/hekafs/tenants/.lock && flock 9 || exit',
@@ -155,7 +157,7 @@ export const LOCKED_UPDATE: readonly string[] = [
 	'mv .uid.new uid',
 ];
 
-/** hekafs(7), on the filesystem itself. */
+/** hekafs(7), the overview of the filesystem. */
 export const overviewPage: Page = {
 	name: 'hekafs',
 	section: 7,
@@ -165,23 +167,23 @@ export const overviewPage: Page = {
 			'DESCRIPTION',
 			[
 				text(
-					'The configuration of a cluster lives in a small private GlusterFS filesystem, replicated over two or three config servers. Every node sees it as plain files below `/etc/hekafs`, through hekafsd(8), which refuses writes whenever it is not certain that they reach the current set of servers. Reads and writes take the ordinary ways: cat, echo, mv, mkdir, flock.',
+					"A cluster's configuration is stored in a small private GlusterFS volume, replicated across two or three config servers. Every node sees it as plain files below `/etc/hekafs`, through hekafsd(8), which refuses writes unless they are certain to reach the current set of servers. Ordinary tools work: cat, echo, mv, mkdir, flock.",
 				),
 			],
 		],
 		[
 			'A CLUSTER OF THREE',
 			[
-				text('The machines h1, h2 and h3 know each other by name. They must be peers of glusterd, so on h1:'),
+				text("The hosts h1, h2 and h3 must resolve each other's names and be glusterd peers. On h1, run:"),
 				code('gluster peer probe h2', 'gluster peer probe h3'),
 				text(
-					'and on h2, so that the others know h1 by its name: `gluster peer probe h1`. hekafsd(8) and glusterd run on each node: `systemctl start hekafsd` starts both; where there are no units, `glusterd; hekafsd --daemonize`. The first config server founds the filesystem and fills it, on h1:',
+					'On h2, run `gluster peer probe h1`, so that the others know h1 by name. Start glusterd and hekafsd(8) on each node with `systemctl start hekafsd`, or without systemd with `glusterd; hekafsd --daemonize`. Then bootstrap and populate the filesystem on h1:',
 				),
 				code('hfs_config serve', 'hfs_config init'),
 				text('`hfs_config token` on h1 prints a token. With that token, run on h2 and then on h3:'),
 				code('hfs_config join TOKEN', 'hfs_config serve'),
 				text(
-					'`join` returns when the filesystem is mounted at `/etc/hekafs`. `serve` adds a server and returns when it holds everything. With three the loss of any one is survived.',
+					'`join` returns when the filesystem is mounted at `/etc/hekafs`. `serve` adds a server and returns when that server has all data. A cluster with three servers tolerates the loss of any one.',
 				),
 			],
 		],
@@ -195,33 +197,33 @@ export const overviewPage: Page = {
 			],
 		],
 		[
-			'WHEN SOMETHING IS WRONG',
+			'TROUBLESHOOTING',
 			[
 				text(
-					'On any node; the second also when no daemon runs. It prints the commands that mend what it finds:',
+					'Run these on any node. `doctor` also works while hekafsd is down, and prints the commands that fix each problem:',
 				),
 				code('hfs_config status', 'hfs_config doctor'),
 				text(
-					'A server that comes back is brought up to date by itself. One that never will is given up on another node, in HekaFS and in GlusterFS:',
+					'A server that comes back is healed automatically. If a server is permanently lost, remove it from HekaFS and GlusterFS on another node:',
 				),
 				code('hfs_config remove NODE', 'gluster peer detach NODE force'),
 				text(
-					'A new machine takes its place, under the same name or another one: `gluster peer probe NEW` and `hfs_config token` on a node of the cluster, then `hfs_config join TOKEN` and `hfs_config serve` on the new one.',
+					'To add a replacement, under the same name or a new one, run `gluster peer probe NEW` and `hfs_config token` on a cluster member, then `hfs_config join TOKEN` and `hfs_config serve` on the new host.',
 				),
 			],
 		],
 		[
-			'GETTING FILES BACK',
+			'RESTORING FILES',
 			[
 				text(
-					'Earlier versions of small files are kept. These commands list them, take back a change, and bring back all that was removed below a directory:',
+					'HekaFS retains earlier versions of small files. These commands list them, revert a change, and restore the deleted files below a directory:',
 				),
 				code(
 					'hfs_config history /etc/hekafs/tenants/acme/uid',
 					'hfs_config restore /etc/hekafs/tenants/acme/uid@3f2a',
 					'hfs_config restore /etc/hekafs/tenants/acme',
 				),
-				text('The whole tree is saved, for example every night, and put back by'),
+				text('These commands back up and restore the whole tree:'),
 				code(
 					'hfs_config backup /srv/backup/hekafs-$(date +%F).tar.zst',
 					'hfs_config restore /srv/backup/hekafs-2026-11-27.tar.zst',
@@ -232,11 +234,11 @@ export const overviewPage: Page = {
 			'LOCKS',
 			[
 				text(
-					'Scripts that read, change and write take a lock, which holds on all nodes; who gets it reads the newest content of all files:',
+					'A script that reads, modifies and writes a file should take a lock. Locks are cluster-wide, and the holder reads the latest content of all files:',
 				),
 				code(...LOCKED_UPDATE),
 				text(
-					'The lock ends with the script, also when its node dies. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel keeps that lock on its own node, so two nodes both get it. `hfs_config locks` shows which process holds a lock, on any node.',
+					'The lock is released when the script exits or its node fails. The first line creates the lock file with mode 0600, because any user who can read a file can lock it and block the script. Lock a regular file, and never remove or replace it. Never lock a directory: the kernel handles that lock locally, so two nodes can both hold it. `hfs_config locks` shows which process holds a lock, on any node.',
 				),
 			],
 		],
@@ -244,7 +246,7 @@ export const overviewPage: Page = {
 			'VIRTUAL FILES',
 			[
 				text(
-					'The directory `/etc/hekafs/.hekafs` is not listed in its parent. It is answered from memory within milliseconds, whatever hangs below. Test the existence of files, not their modes:',
+					'The directory `/etc/hekafs/.hekafs` is hidden from listings of its parent. It is served from memory, so it responds within milliseconds even if GlusterFS hangs. Test whether a file exists, not its mode:',
 				),
 				code('test -e /etc/hekafs/.hekafs/healthy', 'cat /etc/hekafs/.hekafs/reason'),
 				terms(...SENTINELS.map(({name}) => [name, SENTINEL_TEXTS[name]] as const)),
@@ -252,20 +254,16 @@ export const overviewPage: Page = {
 		],
 		[
 			'REASONS',
-			[
-				text(
-					`The codes in \`reason\` are ${REASON_CODES.join(', ')}. A reader must ignore those that it does not know.`,
-				),
-			],
+			[text(`The codes in \`reason\` are ${REASON_CODES.join(', ')}. Scripts must ignore unknown codes.`)],
 		],
 		[
 			'ERRORS',
 			[
 				terms(
-					['EROFS', 'the gate is closed; `reason` says why and what to do.'],
-					['ENOTCONN', 'nothing is mounted below, or there is no quorum.'],
-					['ETIMEDOUT', 'the deadline passed; whether a change took effect is not known.'],
-					['ESTALE', 'the file behind an open handle is gone since the private mount was exchanged.'],
+					['EROFS', 'writes are refused; `reason` gives the cause and the remedy.'],
+					['ENOTCONN', 'the backing filesystem is not mounted, or there is no quorum.'],
+					['ETIMEDOUT', 'the operation timed out; a change may or may not have taken effect.'],
+					['ESTALE', 'the open file no longer exists after a switch to a new private mount.'],
 				),
 			],
 		],
@@ -273,7 +271,9 @@ export const overviewPage: Page = {
 	seeAlso: ['hekafsd(8)', 'hfs_config(8)', 'mount.hekafs(8)'],
 };
 
-/** Options of mount(8), systemd and the kernel that the helper ignores; it has the same list. */
+/**
+ * Options of mount(8), systemd and the kernel that the helper ignores. Must match the list in packaging/mount.hekafs.
+ */
 export const PASSED_OVER = [
 	...['rw', 'auto', 'noauto', 'nofail', '_netdev', 'defaults', 'x-*', 'X-*', 'comment=*'],
 	...['user', 'nouser', 'users', 'group', 'owner'],
@@ -282,30 +282,30 @@ export const PASSED_OVER = [
 
 /** The exit codes of `mount.hekafs`, with the meanings that mount(8) gives them. */
 export const MOUNT_EXITS: ReadonlyArray<readonly [code: number, meaning: string]> = [
-	[0, 'mounted; unmounted.'],
-	[1, 'wrong call, or an option that does not exist.'],
-	[2, 'the machine lacks something: root, `/dev/fuse`, a free port, space.'],
-	[32, 'not mounted; not unmounted.'],
+	[0, 'success.'],
+	[1, 'incorrect invocation or unknown option.'],
+	[2, 'a system requirement is missing: root, `/dev/fuse`, a free port or disk space.'],
+	[32, 'the mount or unmount failed.'],
 ];
 
 /**
- * The page of the helpers `packaging/mount.hekafs` and `packaging/umount.fuse.hekafs`.
- * @param daemon the flags of hekafsd: each one with a value is an option of the helper
+ * Builds the page for `packaging/mount.hekafs` and `packaging/umount.fuse.hekafs`.
+ * @param daemon hekafsd's options. Each one that takes a value is also a mount option.
  */
 const mountPage = (daemon: CommandModel): Page => ({
 	name: 'mount.hekafs',
 	section: 8,
-	summary: "mount the cluster's configuration by mount(8) and fstab(5)",
+	summary: 'mount the configuration filesystem with mount(8) and fstab(5)',
 	sections: [
 		['SYNOPSIS', [code('mount -t hekafs hekafs DIRECTORY [-o OPTIONS]', 'umount DIRECTORY')]],
 		[
 			'DESCRIPTION',
 			[
 				text(
-					'mount(8) calls `mount.hekafs` for the type hekafs. It returns when the configuration appears at DIRECTORY. Where systemd runs, for the mount point of `/etc/hekafs.conf` and without options of the form KEY=VALUE, it starts `hekafsd.service`, which has a watchdog; else a hekafsd(8) of its own.',
+					'mount(8) calls `mount.hekafs` for the type hekafs. The helper returns once the configuration is visible at DIRECTORY. It starts `hekafsd.service`, which has a watchdog, if systemd is running, DIRECTORY is the mount point in `/etc/hekafs.conf`, and no KEY=VALUE options are given. Otherwise it starts hekafsd(8) directly.',
 				),
 				text(
-					'umount(8) calls `umount.fuse.hekafs`, which stops the hekafsd that serves DIRECTORY, its brick included, and returns when it has ended. A hekafsd that was not started by `mount` is stopped by its unit, or by `umount.fuse.hekafs DIRECTORY`; `umount` alone says that the target is busy.',
+					'umount(8) calls `umount.fuse.hekafs`, which stops the hekafsd that serves DIRECTORY, including its brick, and waits for it to exit. If hekafsd was not started by `mount`, `umount` reports that the target is busy; stop the unit, or run `umount.fuse.hekafs DIRECTORY`.',
 				),
 			],
 		],
@@ -313,30 +313,28 @@ const mountPage = (daemon: CommandModel): Page => ({
 			'OPTIONS',
 			[
 				text(
-					'Settings of hekafsd, as in `/etc/hekafs.conf`. A value can hold no comma. They count before that file.',
+					"The options are hekafsd's settings, and override those in `/etc/hekafs.conf`. Values cannot contain commas.",
 				),
 				terms(
 					...daemon.options
 						.filter(({long, value}) => value !== undefined && long !== '--mountpoint')
 						.map(({long, value, description}) => [`${long.slice(2)}=<${value ?? ''}>`, description] as const),
 				),
-				text(`Passed over, since they ask nothing of hekafsd: ${PASSED_OVER.join(', ')}.`),
-				text('`ro` is refused: permissions decide who writes.'),
+				text(`These generic options are ignored: ${PASSED_OVER.join(', ')}.`),
+				text('`ro` is rejected; use file permissions to restrict writes.'),
 			],
 		],
 		['EXIT STATUS', [terms(...MOUNT_EXITS.map(([number, meaning]) => [String(number), meaning] as const))]],
 		[
 			'EXAMPLES',
 			[
-				text('Lines of `/etc/fstab`; the second is mounted when it is first used:'),
+				text('Entries for `/etc/fstab`; the second mounts on first access:'),
 				code(
 					'hekafs  /etc/hekafs  hekafs  _netdev,nofail                      0 0',
 					'hekafs  /etc/hekafs  hekafs  _netdev,noauto,x-systemd.automount  0 0',
 				),
-				text(
-					'`_netdev` is needed: without it systemd takes the mount for one that must precede the network.',
-				),
-				text('By hand:'),
+				text('`_netdev` is required. Without it, systemd orders the mount before the network.'),
+				text('Manual use:'),
 				code(
 					'mount -t hekafs hekafs /etc/hekafs',
 					'mount -t hekafs hekafs /etc/hekafs -o listen=10.0.0.1:8080,write-wait=5',
@@ -349,7 +347,7 @@ const mountPage = (daemon: CommandModel): Page => ({
 			[
 				terms(
 					['/etc/hekafs.conf', 'settings of this node; `hekafsd --check-config` shows them.'],
-					['/run/mount/utab', 'a line by which umount(8) finds its helper.'],
+					['/run/mount/utab', 'the entry that lets umount(8) find its helper.'],
 				),
 			],
 		],
@@ -368,14 +366,14 @@ const nowhere: Terminal = {
 	width: 80,
 };
 
-/** hfs_config with a terminal that shows nothing: for reading its commands, not for running them. */
+/** Builds hfs_config with its output discarded, for inspecting its commands. */
 export const configProgram = (): Command =>
 	buildProgram(nowhere, new AbortController().signal, () => undefined);
 
-/** The commands of hfs_config as its help shows them. */
+/** Returns the model of hfs_config's commands. */
 export const configModel = (): CommandModel => commandModel(configProgram());
 
-/** The flags of hekafsd as its help shows them. */
+/** Returns the model of hekafsd's options. */
 export const daemonModel = (): CommandModel => commandModel(daemonCommand());
 
 const pages = (): readonly Page[] => {
@@ -383,6 +381,9 @@ const pages = (): readonly Page[] => {
 	return [daemonPage(daemon), configPage(configModel()), mountPage(daemon), overviewPage];
 };
 
-/** @returns file name → roff */
+/**
+ * Renders all manual pages.
+ * @returns The roff source by file name, such as `hekafs.7`.
+ */
 export const manualPages = (): ReadonlyMap<string, string> =>
 	new Map(pages().map(page => [`${page.name}.${page.section}`, toRoff(page, VERSION)]));

@@ -1,8 +1,8 @@
-/** Manual pages as data, and as roff with the man(7) macros. Pure. */
+/** A data model for manual pages, and its rendering as roff with the man(7) macros. */
 
 export type Block =
 	| {readonly kind: 'text'; readonly text: string}
-	/** Set in as it is: commands, file contents. */
+	/** Preformatted lines: commands or file contents. */
 	| {readonly kind: 'code'; readonly lines: readonly string[]}
 	/** Terms with their explanations. */
 	| {readonly kind: 'terms'; readonly terms: ReadonlyArray<readonly [term: string, text: string]>}
@@ -18,14 +18,17 @@ export interface Page {
 	readonly seeAlso: readonly string[];
 }
 
+/** Creates a paragraph. Text in backticks is set in bold. */
 export const text = (value: string): Block => ({kind: 'text', text: value});
+/** Creates a preformatted block. */
 export const code = (...lines: readonly string[]): Block => ({kind: 'code', lines});
+/** Creates a definition list from pairs of term and description. */
 export const terms = (...list: ReadonlyArray<readonly [string, string]>): Block => ({
 	kind: 'terms',
 	terms: list,
 });
 
-/** Escapes text for a line of its own: nothing in it is taken for a request, and hyphens can be copied. */
+/** Escapes text so that roff reads no requests in it and hyphens can be copied as ASCII. */
 const escape = (value: string): string =>
 	value
 		.replaceAll('\\', '\\e')
@@ -58,12 +61,15 @@ const block = (one: Block): string[] => {
 	}
 };
 
-/** @param version of the package, for the foot of the page */
+/**
+ * Renders a page as roff.
+ * @param version Package version for the footer.
+ */
 export const toRoff = (page: Page, version: string): string =>
 	[
 		`.TH ${quoted(page.name.toUpperCase())} ${page.section} "" ${quoted(`HekaFS ${version}`)} "HekaFS"`,
 		'.ad l',
-		// Words that are split can't be copied.
+		// Disable hyphenation, so that commands can be copied.
 		'.nh',
 		'.SH NAME',
 		`${escape(page.name)} \\- ${inline(page.summary)}`,

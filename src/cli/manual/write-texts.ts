@@ -1,6 +1,6 @@
 /**
- * Writes what is made from the programs' commands: manual pages into `man`, completion for bash and zsh into `completion`.
- * `node dist/src/cli/manual/write-texts.js DIR`, part of the build.
+ * Build step that writes the manual pages to DIR/man and the completion scripts to DIR/completion. Usage: `node
+ * dist/src/cli/manual/write-texts.js DIR`.
  */
 import {mkdirSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
@@ -19,7 +19,7 @@ if (directory === undefined) {
 	process.exitCode = EXIT.usage;
 } else {
 	write(join(directory, 'man'), manualPages());
-	// The names under which the shells look for them.
+	// The file names that bash and zsh expect.
 	write(join(directory, 'completion'), [
 		['hfs_config', completionScript('bash', configModel())],
 		['_hfs_config', completionScript('zsh', configModel())],

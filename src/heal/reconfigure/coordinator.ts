@@ -55,7 +55,7 @@ export interface ChangesOptions {
 	readonly addressOfSelf: (findings: Findings) => Promise<string>;
 }
 
-export type Progress = (text: string, done?: number, total?: number) => void;
+export type Progress = (text: string, done?: number, total?: number, step?: string) => void;
 
 /** The program that asks for a change, such as `hfs_config`. */
 interface Asker {

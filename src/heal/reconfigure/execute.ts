@@ -56,7 +56,7 @@ export const execute = async (
 			const text = describeStep(step, nameOf);
 			node.ports.log(`step ${i + 1} of ${steps.length}, ${step.kind}: ${text}`);
 			for (const name of [i + 1, step.kind]) await node.ports.atStep?.(`before:${name}`);
-			if (told.includes(step)) progress(text, told.indexOf(step) + 1, told.length);
+			if (told.includes(step)) progress(text, told.indexOf(step) + 1, told.length, step.kind);
 			if (step.kind === 'adopt' && plan.from === undefined) await requireOnlyFounder(discover, plan);
 			await runStep(context, step);
 			await node.ports.atStep?.(`after:${i + 1}`);

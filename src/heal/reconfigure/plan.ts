@@ -288,7 +288,7 @@ export const sizeWarnings = (set: ServerSet): readonly string[] => {
 	if (n === 1) return ['One config server: its disk is the only copy. Three are recommended.'];
 	if (n === 2)
 		return [
-			`Two config servers: without ${serverName(set.servers[0]!)} nothing can be written or read. Three are recommended.`,
+			`Two config servers: without ${serverName(set.servers[0]!)} the filesystem is read-only. Three are recommended.`,
 		];
 	return n % 2 === 0 ? [`${n} config servers survive no more failures than ${n - 1}.`] : [];
 };

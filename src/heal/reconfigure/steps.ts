@@ -33,7 +33,7 @@ import {
 /** The state that the steps of one change share. */
 export interface ChangeContext {
 	readonly node: Node;
-	readonly progress: (text: string, done?: number, total?: number) => void;
+	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** The change on which the servers of the old set decide; undefined while founding. */
 	readonly change: SetChange | undefined;
 	/** The set before the change; undefined while founding. */

@@ -10,7 +10,7 @@ import {NODE_A, NODE_B, NODE_C, startNode} from '../../support/http-node.ts';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/hfs-config.js', import.meta.url));
 
-/** Sources the script in a bash of its own and completes the last of the words. */
+/** Sources the completion script in a new bash and completes the last word. */
 const complete = async (...words: readonly string[]): Promise<string[]> =>
 	await new Promise((resolve, reject) => {
 		const script = `
@@ -32,7 +32,7 @@ const complete = async (...words: readonly string[]): Promise<string[]> =>
 		);
 	});
 
-test('commands, their options, and choices', async t => {
+test('completes commands, options and choices', async t => {
 	t.deepEqual(await complete('ser'), ['serve']);
 	t.deepEqual(await complete('serve', '--f'), ['--found']);
 	t.deepEqual(await complete('--run', '/tmp', 'vol'), ['volfile']);
@@ -40,17 +40,17 @@ test('commands, their options, and choices', async t => {
 	t.deepEqual(await complete('no-such-command', '--no'), []);
 	const all = await complete('');
 	for (const name of ['status', 'retire', 'completion', '--socket']) t.true(all.includes(name), name);
-	t.false(all.includes('node-names'), 'what is hidden is not offered');
+	t.false(all.includes('node-names'), 'hidden commands are not offered');
 });
 
-test('files where a file is expected', async t => {
+test('completes file names for file arguments', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-completion-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	await writeFile(join(directory, 'one two'), '');
 	t.deepEqual(await complete('init', '--from', join(directory, 'o')), [join(directory, 'one two')]);
 });
 
-test('node names come from the hekafsd that --run names', async t => {
+test('completes node names from the hekafsd that --run selects', async t => {
 	await using node = await startNode();
 	const run = ['--run', dirname(node.socketPath), 'retire'];
 	t.deepEqual(await complete(...run, 'al'), ['alpha']);
@@ -61,14 +61,14 @@ test('node names come from the hekafsd that --run names', async t => {
 	for (const name of [NODE_A, 'beta', 'gamma', '10.0.0.2']) t.true(everything.includes(name), name);
 });
 
-test('without a hekafsd there are no node names, and no error spoils the line', async t => {
+test('completes no node names and prints no error while hekafsd is down', async t => {
 	t.deepEqual(await complete('--run', '/nonexistent', 'retire', 'al'), []);
 });
 
-test('the script for zsh has the same words', t => {
+test('the zsh script offers the same commands and options', t => {
 	const script = completionScript('zsh', configModel());
 	t.regex(script, /^#compdef hfs_config$/m);
-	// Seen with zsh 5.9: without it the first TAB after a login does nothing.
+	// Without this line, the first TAB after login does nothing in zsh 5.9.
 	t.regex(script, /^if \[\[ \$\{funcstack\[1\]\} == _hfs_config \]\]; then _hfs_config "\$@"/m);
-	t.regex(script, /'retire'\) offers=\(--force --yes --json --help\) nodes=yes ;;/);
+	t.regex(script, /'retire'\) offers=\(--force --yes --verbose --json --help\) nodes=yes ;;/);
 });

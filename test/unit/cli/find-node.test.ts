@@ -1,4 +1,4 @@
-/** Which node a person means by what he types. */
+/** Resolving user input to a node. */
 import test from 'ava';
 import {resolveNode} from '../../../src/cli/find-node.ts';
 import {HekafsError} from '../../../src/errors.ts';
@@ -17,41 +17,41 @@ const found: ReadonlyArray<readonly [typed: string, node: NodeUuid]> = [
 	['gamma', NODE_C],
 ];
 for (const [typed, node] of found)
-	test(`'${typed}' is found`, t => {
+	test(`resolves '${typed}'`, t => {
 		t.is(resolveNode(typed, REPORT), node);
 	});
 
-test('a beginning that fits two nodes is refused and lists both', t => {
+test('rejects an ambiguous UUID prefix and lists the matches', t => {
 	const error = t.throws(() => resolveNode('22222222', REPORT), {
 		instanceOf: HekafsError,
 		code: 'HEKAFS_USAGE',
-		message: "'22222222' can mean 2 nodes",
+		message: "'22222222' is ambiguous: it matches 2 nodes",
 	});
-	t.is(error.remedy, `Give the whole UUID of one of: ${NODE_B} (10.0.0.2, beta); ${NODE_C} (gamma)`);
+	t.is(error.remedy, `Use the full UUID of one of: 10.0.0.2, beta (${NODE_B}); gamma (${NODE_C})`);
 });
 
-test('unknown names and short beginnings are refused and the known nodes listed', t => {
+test('rejects unknown names and short prefixes, and lists the known nodes', t => {
 	for (const typed of ['delta', '111', '', '-'])
 		t.regex(
 			t.throws(() => resolveNode(typed, REPORT), {instanceOf: HekafsError, code: 'HEKAFS_USAGE'}).remedy ??
 				'',
-			/^Known are: 1111.*alpha.*; 2222.*beta/,
+			/^Known nodes: alpha \(1111.*; .*beta \(2222/,
 		);
 });
 
-test('upper case is the same UUID', t => {
+test('ignores the case of a UUID', t => {
 	const lettered = parseNodeUuid('abcdefab-cdef-4bcd-8bcd-abcdefabcdef')!;
 	const report = {...REPORT, members: [{uuid: lettered, addresses: ['x'], connected: true}]};
 	t.is(resolveNode('ABCDEFAB-CDEF-4BCD-8BCD-ABCDEFABCDEF', report), lettered);
 	t.is(resolveNode('ABCD', report), lettered);
 });
 
-test('a name shared by two nodes is refused', t => {
+test('rejects a name that two nodes share', t => {
 	const twins = {...REPORT, members: [{uuid: NODE_C, addresses: ['alpha'], connected: true}]};
-	t.throws(() => resolveNode('alpha', twins), {code: 'HEKAFS_USAGE', message: /can mean 2 nodes/});
+	t.throws(() => resolveNode('alpha', twins), {code: 'HEKAFS_USAGE', message: /matches 2 nodes/});
 });
 
-test('a name that looks like the beginning of another UUID is taken for the name', t => {
+test('prefers a name to a UUID prefix', t => {
 	const named = {...REPORT, members: [{uuid: NODE_C, addresses: ['1111'], connected: true}]};
 	t.is(resolveNode('1111', named), NODE_C);
 });

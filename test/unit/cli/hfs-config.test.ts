@@ -1,4 +1,4 @@
-/** hfs_config as a child process against a server with recorded answers: output, errors and exit codes. */
+/** Runs hfs_config as a child process against a stub daemon, and checks output, errors and exit codes. */
 import {execFile, spawn} from 'node:child_process';
 import {once} from 'node:events';
 import {mkdir, mkdtemp, realpath, rm, writeFile} from 'node:fs/promises';
@@ -42,19 +42,19 @@ for (const [health, code] of [
 	['degraded', EXIT.degraded],
 	['refusing', EXIT.refusing],
 ] as const)
-	test(`status: ${health} ends with ${code}`, async t => {
+	test(`status exits with ${code} when ${health}`, async t => {
 		await using node = await startNode({report: () => ({...REPORT, health})});
 		const {code: got, out, err} = await run(...at(node), 'status');
 		t.is(got, code);
 		t.is(err, '');
-		t.regex(out, new RegExp(`^health +${health}`, 'm'));
+		t.regex(out, new RegExp(`^Health: +${health}`, 'm'));
 		t.false(out.includes('\u001B'), 'no colours in a pipe');
 		const json = await run('--socket', node.socketPath, 'status', '--json');
 		t.is(json.code, code);
 		t.like(JSON.parse(json.out), {format: 2, health});
 	});
 
-test('heal --wait shows how far it is, and does not wait for a server that is down', async t => {
+test('heal --wait shows progress and does not wait for a server that is down', async t => {
 	const pending = [5, 2, 0];
 	const healing = (up: boolean) => (): typeof REPORT => ({
 		...REPORT,
@@ -66,28 +66,28 @@ test('heal --wait shows how far it is, and does not wait for a server that is do
 	const done = await run(...at(node), 'heal', '--wait');
 	t.is(done.code, EXIT.ok, done.err);
 	t.regex(done.out, /\nhealthy\n$/);
-	t.regex(done.err, /up to date \(0 of 5\)\n.*\(3 done, 2 pending, \d+\/s\)\n$/);
+	t.regex(done.err, /healing replicas \(0 of 5\)\n.*\(3 done, 2 pending, \d+\/s\)\n$/);
 	await using alone = await startNode({report: healing(false)});
 	t.is((await run(...at(alone), 'heal', '--wait')).err, '');
 	for (const never of [{set: null}, {verdict: 'unknown'}] as const) {
 		await using uncounted = await startNode({
 			report: () => ({...REPORT, ...never, health: 'refusing', heals: null}),
 		});
-		t.is((await run(...at(uncounted), 'heal', '--wait')).code, EXIT.refusing, 'heals that nobody can count');
+		t.is((await run(...at(uncounted), 'heal', '--wait')).code, EXIT.refusing, 'heals cannot be counted');
 	}
 });
 
-test('retire --force is confirmed: refused where nobody can be asked, and nothing is sent', async t => {
+test('retire --force sends no request without confirmation', async t => {
 	await using node = await startNode();
 	const {code, out, err} = await run(...at(node), 'retire', 'beta', '--force');
 	t.is(code, EXIT.usage);
 	t.is(out, '');
-	t.regex(err, /Given up with it:\n- what was written through it[^]*--force --yes/);
+	t.regex(err, /You will lose:\n- writes on beta [^]*--force --yes/);
 	t.is((await run(...at(node), 'retire', 'beta', '--yes')).code, EXIT.usage);
 	t.deepEqual(node.calls, []);
 });
 
-test('no hekafsd: exit code 5, what failed and what to do', async t => {
+test('exits with 5 and a remedy if hekafsd is not running', async t => {
 	const {code, out, err} = await run('--run', '/nonexistent', 'status');
 	t.is(code, EXIT.down);
 	t.is(out, '');
@@ -105,7 +105,7 @@ test('operations send their options and print the result', async t => {
 	await run(...at(node), 'retire');
 	await run(...at(node), 'retire', 'beta', '--force', '--yes');
 	await run('remount', ...at(node));
-	t.is((await run('reload', ...at(node))).out, 'reload done\nhekafsd 0.1.0 has taken over\n');
+	t.is((await run('reload', ...at(node))).out, 'reload done\nReloaded hekafsd 0.1.0.\n');
 	await run(...at(node), 'init');
 	t.is((await run(...at(node), 'heal')).code, EXIT.degraded);
 	await run(...at(node), 'heal', '--keep', 'beta');
@@ -124,15 +124,15 @@ test('operations send their options and print the result', async t => {
 	]);
 });
 
-test('retire of an unknown node asks nothing of the daemon', async t => {
+test('retire sends no request for an unknown node', async t => {
 	await using node = await startNode();
 	const {code, err} = await run(...at(node), 'retire', 'omega');
 	t.is(code, EXIT.usage);
-	t.regex(err, /^hfs_config: no node of this cluster is called 'omega'\n {2}Known are: /);
+	t.regex(err, /^hfs_config: unknown node 'omega'\n {2}Known nodes: /);
 	t.deepEqual(node.calls, []);
 });
 
-test('progress goes to standard error, one line a step', async t => {
+test('prints progress to standard error, one line per step', async t => {
 	const calls: Call[] = [];
 	await using node = await startNode({
 		control: recordingControl(calls, async (_name, {progress}) => {
@@ -148,7 +148,7 @@ test('progress goes to standard error, one line a step', async t => {
 	});
 });
 
-test("the daemon's refusal becomes message, remedy and exit code", async t => {
+test('prints the message and remedy of a daemon error and exits with its code', async t => {
 	await using node = await startNode({
 		control: recordingControl([], async () =>
 			Promise.reject(new HekafsError('HEKAFS_POPULATED', 'the filesystem is populated', {remedy: 'Use cp.'})),
@@ -173,7 +173,7 @@ test('init --from sends a tree', async t => {
 	});
 });
 
-test('in the filesystem paths count from the current directory, elsewhere from its root', async t => {
+test('resolves relative paths from the working directory inside the mount, otherwise from its root', async t => {
 	const mountpoint = await realpath(await mkdtemp(join(tmpdir(), 'hekafs-cwd-')));
 	t.teardown(async () => await rm(mountpoint, {recursive: true}));
 	await mkdir(join(mountpoint, 'tenants'));
@@ -193,7 +193,7 @@ test('in the filesystem paths count from the current directory, elsewhere from i
 	]);
 });
 
-test('plan and volfile print what the daemon says', async t => {
+test("plan and volfile print the daemon's response", async t => {
 	await using node = await startNode();
 	t.deepEqual(await run(...at(node), 'plan'), {
 		code: 0,
@@ -204,7 +204,7 @@ test('plan and volfile print what the daemon says', async t => {
 	t.is((await run(...at(node), 'volfile')).out, 'volume afr\nend-volume\n');
 });
 
-test('wrong arguments: exit code 2, a suggestion, the way to help', async t => {
+test('exits with 2 and a suggestion on wrong arguments', async t => {
 	for (const [args, err] of [
 		[
 			['stauts'],
@@ -214,6 +214,7 @@ test('wrong arguments: exit code 2, a suggestion, the way to help', async t => {
 		[['retire', 'a', 'b'], /^hfs_config: too many arguments/],
 		[['init', '--from', ''], /^hfs_config: option '--from <dir>'.*\n {2}A directory is expected/],
 		[[], /^Usage: hfs_config/],
+		[['quarantine'], /^Usage: hfs_config quarantine (?![^]*outputHelp)/],
 	] as const) {
 		const outcome = await run(...args);
 		t.is(outcome.code, EXIT.usage, args.join(' '));
@@ -238,7 +239,7 @@ test('each command has help with an example, and takes --json', async t => {
 	}
 });
 
-test('--json: one document, of an error too', async t => {
+test('--json prints one document, also for errors', async t => {
 	await using node = await startNode();
 	t.deepEqual(JSON.parse((await run(...at(node), 'serve', '--json')).out), {text: 'serve done'});
 	const verify = await run(...at(node), 'verify', '--json');
@@ -253,7 +254,7 @@ test('--json: one document, of an error too', async t => {
 	t.regex(down.err, /^hfs_config: hekafsd is not running/);
 });
 
-test('status --watch shows what has changed, and survives a hekafsd that goes away', async t => {
+test('status --watch prints changes and keeps running after hekafsd stops', async t => {
 	let health: 'healthy' | 'refusing' = 'healthy';
 	const node = await startNode({
 		report: () => ({...REPORT, time: new Date().toISOString(), health}),
@@ -270,18 +271,18 @@ test('status --watch shows what has changed, and survives a hekafsd that goes aw
 	t.like(gone, {error: {code: 'HEKAFS_NOT_RUNNING'}});
 	child.kill('SIGINT');
 	t.deepEqual(await ended, [EXIT.down, null]);
-	// A look that was cut off has another message than the next one, which finds no socket.
+	// An interrupted request has a different message than the next one, which finds no socket.
 	const said = [JSON.stringify(gone)];
 	for await (const line of lines) said.push(line);
-	t.deepEqual(said, [...new Set(said)], 'nothing was said twice');
+	t.deepEqual(said, [...new Set(said)], 'no state is printed twice');
 	for (const line of said) t.like(JSON.parse(line), {error: {code: 'HEKAFS_NOT_RUNNING'}});
 });
 
-test('a report of another version is not shown as if it were understood', async t => {
+test('rejects a status report in an unknown format', async t => {
 	await using node = await startNode({report: () => ({...REPORT, format: 3 as 2})});
 	const {code, err} = await run(...at(node), 'status');
 	t.is(code, EXIT.failure);
-	t.regex(err, /status report is not valid: .*unknown format/);
+	t.regex(err, /invalid status report from hekafsd: .*unknown format/);
 });
 
 test('token prints the token alone on standard output, and rejects a wrong --ttl', async t => {

@@ -13,7 +13,7 @@ const directory = (t: ExecutionContext): string => {
 	return path;
 };
 
-test('files, directories and symlinks come with modes, owners and bytes, directories first', async t => {
+test('reads files, directories and symlinks with their metadata, parents first', async t => {
 	const base = directory(t);
 	mkdirSync(join(base, 'tenants'));
 	chmodSync(join(base, 'tenants'), 0o2751);
@@ -31,10 +31,10 @@ test('files, directories and symlinks come with modes, owners and bytes, directo
 	t.deepEqual(parseInitRequest(sent), {tree});
 });
 
-test('what can not be sent is refused by name', async t => {
+test('rejects unsupported entries and oversized trees', async t => {
 	const fifo = directory(t);
 	execFileSync('mkfifo', [join(fifo, 'pipe')]);
-	await t.throwsAsync(readTree(fifo), {code: 'HEKAFS_REFUSED', message: /pipe is neither/});
+	await t.throwsAsync(readTree(fifo), {code: 'HEKAFS_REFUSED', message: /pipe is not a regular file/});
 
 	const reserved = directory(t);
 	mkdirSync(join(reserved, '.hekafs'));
@@ -54,10 +54,10 @@ test('what can not be sent is refused by name', async t => {
 	await t.throwsAsync(readTree(deep), {code: 'HEKAFS_REFUSED'});
 });
 
-test('an empty or missing directory is refused with what to do', async t => {
+test('rejects an empty or missing directory', async t => {
 	await t.throwsAsync(readTree(directory(t)), {code: 'HEKAFS_REFUSED', message: /is empty/});
 	await t.throwsAsync(readTree('/nonexistent/hekafs'), {
 		code: 'HEKAFS_USAGE',
-		message: /can't read the tree/,
+		message: /cannot read the directory/,
 	});
 });

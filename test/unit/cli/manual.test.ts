@@ -28,7 +28,7 @@ const help = async (program: string, ...words: readonly string[]): Promise<strin
 		});
 	});
 
-/** The help of one of hfs_config's commands, without a process for each. */
+/** Returns the help of an hfs_config command without spawning a process. */
 const helpOf = (words: readonly string[]): string => {
 	const command = words.reduce(
 		(above, word) => above.commands.find(one => one.name() === word)!,
@@ -39,7 +39,7 @@ const helpOf = (words: readonly string[]): string => {
 	return out;
 };
 
-/** What a reader of the page sees, on one line. */
+/** Strips the roff markup and joins the page into one line. */
 const readable = (roff: string): string =>
 	roff
 		.replaceAll(/\\f[BR]/g, '')
@@ -53,11 +53,11 @@ const readable = (roff: string): string =>
 		.replaceAll(/^\.(SH|SS|TP|PP|RS 4|RE|nf|fi)\b/gm, '')
 		.replaceAll(/[\s`]+/g, ' ');
 
-/** Flags, descriptions and examples of a help text, each as one line. */
+/** Extracts the flags, descriptions and examples from a help text. */
 const facts = (out: string): string[] => {
 	const list: string[] = [];
 	for (const line of out.split('\n')) {
-		// "  --flag <value>  description", with the description going on in lines that are set in.
+		// "  --flag <value>  description"; the description continues on indented lines.
 		const option = /^ {2}((?:-\w, )?--\S+(?: [<[]\S+)?)\s{2,}(.*)$/.exec(line);
 		if (option !== null) list.push(option[1]!, option[2]!);
 		else if (/^ {4,}\S/.test(line) && list.length > 0) list.push(line.trim());
@@ -74,11 +74,11 @@ const page = (name: string): string => {
 	return readable(roff);
 };
 
-test('hfs_config(8) says what the help of each command says', async t => {
+test('hfs_config(8) contains the help of every command', async t => {
 	const manual = page('hfs_config.8');
 	const commands = leafCommands(configModel());
 	t.true(commands.length >= 10);
-	t.is(await help('commands/hfs-config.js', 'retire'), helpOf(['retire']));
+	t.is(await help('cli/hfs-config.js', 'retire'), helpOf(['retire']));
 	for (const [words] of commands) {
 		const shown = helpOf(words);
 		t.regex(shown, /^Examples?: .*\n {2}\S/m, `${words.join(' ')} has an example`);
@@ -89,7 +89,7 @@ test('hfs_config(8) says what the help of each command says', async t => {
 	}
 });
 
-test('hekafsd(8) says what hekafsd --help says', async t => {
+test('hekafsd(8) contains hekafsd --help', async t => {
 	const manual = page('hekafsd.8');
 	const found = facts(await help('daemon/hekafsd.js'));
 	t.true(found.includes('--write-wait <s>'));
@@ -102,7 +102,7 @@ const helper = (name: string): string =>
 const call = (name: string, ...args: readonly string[]) =>
 	spawnSync('sh', [helper(name), ...args], {encoding: 'utf8', timeout: 10_000});
 
-test('mount.hekafs(8) says what the helpers of mount(8) and umount(8) do', t => {
+test('mount.hekafs(8) matches the options and exit codes of the mount helpers', t => {
 	const manual = page('mount.hekafs.8');
 	for (const name of ['mount.hekafs', 'umount.fuse.hekafs']) {
 		const {status, stdout} = call(name, '--help');
@@ -128,7 +128,7 @@ test('mount.hekafs(8) says what the helpers of mount(8) and umount(8) do', t => 
 	);
 });
 
-test('the commands by which hekafs(7) makes a cluster are those of the tour, which a native test runs', t => {
+test('the setup commands in hekafs(7) appear in the tour, which a native test runs', t => {
 	const [, blocks] = overviewPage.sections.find(([title]) => title === 'A CLUSTER OF THREE')!;
 	const commands = blocks.flatMap(block => (block.kind === 'code' ? block.lines : []));
 	t.true(commands.length >= 4);
@@ -162,7 +162,7 @@ test('hekafs(7) names every reason', t => {
 	for (const code of REASON_CODES) t.true(page('hekafs.7').includes(code), code);
 });
 
-test('what roff would take for its own is text', t => {
+test('escapes text that roff would interpret', t => {
 	const roff = toRoff(
 		{
 			name: 'x',

@@ -1,4 +1,4 @@
-/** Versions of the quarantine come back where they were, and nowhere else. */
+/** Restoring quarantined versions, which must never write outside the tree. */
 import {
 	chmodSync,
 	closeSync,
@@ -23,7 +23,7 @@ import {type QuarantineItem} from '../../../src/repair/quarantine-item.ts';
 
 const {signal} = new AbortController();
 
-/** A tree, a directory beside it, and an archive of one path, which a brick had. */
+/** Creates a tree, a directory outside it, and an archive of one path from a brick. */
 const prepared = async (
 	t: ExecutionContext,
 	/** Bytes in latin1. */
@@ -58,22 +58,22 @@ const prepared = async (
 	return {root: root!, outside: outside!, restore};
 };
 
-test('a name need not be UTF-8', async t => {
+test('restores a name that is not UTF-8', async t => {
 	const {root, restore} = await prepared(t, 'd/gr\xfcn', {kind: 'data', type: 'file'});
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'its directory is missing');
 	mkdirSync(path.join(root, 'd'));
 	t.is(await restore(), path.join(root, 'd/gr\\xfcn'));
 	t.is(readFileSync(fullPath(root, 'd/gr\xfcn'), 'utf8'), 'lost');
-	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'something is there');
+	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'}, 'the target exists');
 	const asked: Buffer[] = [];
 	await restore(undefined, async file => Promise.resolve(asked.push(file)));
-	t.deepEqual(asked, [fullPath(root, 'd/gr\xfcn')], 'the name itself, not what people are shown');
+	t.deepEqual(asked, [fullPath(root, 'd/gr\xfcn')], 'the raw name, not the escaped one');
 	await restore('d/other');
 	t.is(readFileSync(path.join(root, 'd/other'), 'utf8'), 'lost');
 	t.deepEqual(readdirSync(root), ['d']);
 });
 
-test('a symbolic link on the way leads nothing out of the tree', async t => {
+test('does not follow a symbolic link out of the tree', async t => {
 	const {root, outside, restore} = await prepared(t, 'd/f', {kind: 'data', type: 'file'});
 	symlinkSync(outside, path.join(root, 'd'));
 	await t.throwsAsync(restore(), {code: 'HEKAFS_REFUSED'});
@@ -81,7 +81,7 @@ test('a symbolic link on the way leads nothing out of the tree', async t => {
 	t.deepEqual(readdirSync(outside), []);
 });
 
-test('a directory that still exists gets its mode again, and keeps what is in it', async t => {
+test('restores the mode of an existing directory and preserves its contents', async t => {
 	const {root, restore} = await prepared(t, 'd', {kind: 'metadata', type: 'directory'});
 	mkdirSync(path.join(root, 'd/e'), {recursive: true});
 	await restore();
@@ -90,7 +90,7 @@ test('a directory that still exists gets its mode again, and keeps what is in it
 	t.deepEqual(readdirSync(root), ['d']);
 });
 
-test('so does the root itself', async t => {
+test('restores the mode of the root directory', async t => {
 	const {root, restore} = await prepared(t, '', {kind: 'metadata', type: 'directory'});
 	t.is(await restore(), root);
 	t.is(statSync(root).mode & 0o7777, 0o2750);

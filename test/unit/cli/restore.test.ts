@@ -1,4 +1,4 @@
-/** Directories come back with their owners and modes, and nobody looks in before; unknown ones stay closed. */
+/** Restoring files and missing directories with their owners and modes, without exposing them early. */
 import {
 	chmodSync,
 	mkdirSync,
@@ -29,7 +29,7 @@ const put = (root: string, file: string, content: string, isNew = false): boolea
 
 const modeOf = (file: string): string => (statSync(file).mode & 0o7777).toString(8);
 
-test('missing directories are closed until all is in them, then as they were; unknown ones stay closed', async t => {
+test('missing directories are root-only until filled, and stay so if their mode is unknown', async t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	const {uid, gid} = statSync(root);
@@ -58,7 +58,7 @@ test('missing directories are closed until all is in them, then as they were; un
 	t.is(await t.throwsAsync(failed), fail);
 	t.deepEqual(missing.map(modeOf), ['2755', '700', '510']);
 	t.is(said.length, 3);
-	t.regex(said[1]!, /acme\/old .* is not known/);
+	t.regex(said[1]!, /acme\/old .* are unknown/);
 	rmSync(acme!, {recursive: true});
 	const closed = await withDirectories(root, missing, gone, {say: () => undefined, fill: () => undefined});
 	t.deepEqual(closed, [old]);
@@ -66,7 +66,7 @@ test('missing directories are closed until all is in them, then as they were; un
 	t.is(exitOfRestore([]), 0);
 });
 
-test('directories get their owners although one of them can not be had any more, and that is told', async t => {
+test('restores the other directories and prints the manual fix if one fails', async t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	const {uid, gid} = statSync(root);
@@ -79,10 +79,10 @@ test('directories get their owners although one of them can not be had any more,
 	});
 	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
 	t.is(modeOf(a), '750');
-	t.regex(said[0]!, new RegExp(`b was missing .* for root alone still.* chown ${uid}:${gid}, chmod 750`));
+	t.regex(said[0]!, new RegExp(`/b, still for root only.* chown ${uid}:${gid}, chmod 750`));
 });
 
-test('where no directory can be made, that is refused', async t => {
+test('refuses if a directory cannot be created', async t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-missing-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	writeFileSync(path.join(root, 'file'), '');
@@ -93,7 +93,7 @@ test('where no directory can be made, that is refused', async t => {
 	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
 });
 
-test('a file is replaced as a whole; where it can not be put nothing is left', t => {
+test('replaces a file atomically and leaves no temporary file', t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-put-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	const file = path.join(root, 'v1');
@@ -106,7 +106,7 @@ test('a file is replaced as a whole; where it can not be put nothing is left', t
 	t.throws(() => put(root, path.join(root, 'file', 'x'), ''), {code: 'HEKAFS_REFUSED'});
 });
 
-test('a symbolic link that a user has put in the place of a directory leads nothing out of the tree', async t => {
+test('does not follow a symbolic link that replaces a directory', async t => {
 	const directory = mkdtempSync(path.join(tmpdir(), 'hekafs-link-'));
 	t.teardown(() => rmSync(directory, {recursive: true, force: true}));
 	const [root, outside] = [path.join(directory, 'root'), path.join(directory, 'outside')] as const;
@@ -118,7 +118,7 @@ test('a symbolic link that a user has put in the place of a directory leads noth
 	const fill = (): void => undefined;
 	const making = withDirectories(root, [path.join(root, 'sub', 'd')], new Map(), {say: fill, fill});
 	await t.throwsAsync(making, {code: 'HEKAFS_REFUSED'});
-	// It takes the place of a directory that was just made, before that gets its owner and mode.
+	// The link replaces a new directory before its owner and mode are set.
 	const made = path.join(root, 'made');
 	const mode = modeOf(outside);
 	const {uid, gid} = statSync(root);
@@ -135,7 +135,7 @@ test('a symbolic link that a user has put in the place of a directory leads noth
 	t.deepEqual(readdirSync(outside), []);
 });
 
-test('a file that was made meanwhile stays', t => {
+test('does not overwrite a file that was created concurrently', t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-again-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	const file = path.join(root, 'f');
@@ -147,7 +147,7 @@ test('a file that was made meanwhile stays', t => {
 	t.deepEqual(readdirSync(root), ['f']);
 });
 
-test('what is missing is found by its exact name; what can not be restored is named and stops nothing', t => {
+test('finds missing files by their exact names and lists those it cannot restore', t => {
 	const root = mkdtempSync(path.join(tmpdir(), 'hekafs-absent-'));
 	t.teardown(() => rmSync(root, {recursive: true, force: true}));
 	writeFileSync(path.join(root, 'here'), '');

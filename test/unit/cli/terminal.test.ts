@@ -1,10 +1,10 @@
-/** How progress looks: plain lines in a pipe, a bar with figures on a terminal; what a retirement asks first. */
+/** Progress output in a pipe and on a terminal, and the confirmation prompt. */
 import {spawnSync} from 'node:child_process';
 import {PassThrough} from 'node:stream';
 import test from 'ava';
 import {countText, progressOn, RateMeter, type Terminal} from '../../../src/cli/terminal.ts';
 
-/** A terminal that remembers; cli-progress moves the cursor of what says that it is one. */
+/** Creates a terminal that records its output. cli-progress draws only on a stream that claims to be a TTY. */
 const recording = (errIsTerminal: boolean): {terminal: Terminal; text: () => string} => {
 	let written = '';
 	const errStream = Object.assign(new PassThrough(), {
@@ -30,7 +30,7 @@ const recording = (errIsTerminal: boolean): {terminal: Terminal; text: () => str
 	};
 };
 
-test('in a pipe: one line for each step, repeated figures once', t => {
+test('prints one line per step in a pipe and drops repeats', t => {
 	const {terminal, text} = recording(false);
 	const progress = progressOn(terminal);
 	progress.step('take the lock', 1, 18);
@@ -45,7 +45,7 @@ test('in a pipe: one line for each step, repeated figures once', t => {
 	);
 });
 
-test('on a terminal: a bar with entries done, pending and their rate', async t => {
+test('draws a bar with counts and rate on a terminal', async t => {
 	const {terminal, text} = recording(true);
 	const progress = progressOn(terminal);
 	progress.step('filling', 0, 12);
@@ -56,7 +56,7 @@ test('on a terminal: a bar with entries done, pending and their rate', async t =
 	t.regex(text(), /\[#+-+\] 9 done, 3 pending, \d+\/s filling/);
 });
 
-test('the rate is that of the work under one text', t => {
+test('restarts the rate when the text changes', t => {
 	let nowMs = 0;
 	const meter = new RateMeter(() => nowMs);
 	t.is(meter.take('a', 5), undefined);
@@ -66,14 +66,14 @@ test('the rate is that of the work under one text', t => {
 	t.is(meter.take('b', 40), undefined, 'no time has passed');
 });
 
-test('figures as text', t => {
+test('formats progress counts', t => {
 	t.is(countText(undefined, undefined, undefined), '');
 	t.is(countText(3, undefined, undefined), '3');
 	t.is(countText(3, 18, undefined), '3 of 18');
 	t.is(countText(3, 18, 1.6), '3 done, 15 pending, 2/s');
 });
 
-test('the end of the input at a question is an empty answer', t => {
+test('treats end of input at a prompt as an empty answer', t => {
 	const module = new URL('../../../src/cli/terminal.js', import.meta.url).href;
 	const code = `import {processTerminal} from '${module}';
 		process.stdin.isTTY = process.stderr.isTTY = true;
@@ -86,4 +86,14 @@ test('the end of the input at a question is an empty answer', t => {
 		});
 		t.deepEqual({stdout, status}, {stdout: '""\n', status: 0});
 	}
+});
+
+test('NO_COLOR turns colour off on a terminal', t => {
+	const module = new URL('../../../src/cli/terminal.js', import.meta.url).href;
+	const code = `import {processTerminal} from '${module}';
+		process.stdout.isTTY = true;
+		process.stdout.write(String(processTerminal().outColours));`;
+	const usesColour = (env: NodeJS.ProcessEnv): string =>
+		spawnSync(process.execPath, ['--input-type=module', '-e', code], {env, encoding: 'utf8'}).stdout;
+	t.deepEqual([usesColour({}), usesColour({NO_COLOR: '1'})], ['true', 'false']);
 });

@@ -145,7 +145,7 @@ test('join: who joins stands last, whatever its UUID: an empty brick breaks no t
 	t.is(result.kind, 'plan');
 	if (result.kind !== 'plan') return;
 	t.is(result.to.servers[0]!.uuid, uuidOf(2));
-	t.regex(result.warnings[0]!, /^Two config servers: without h2 /);
+	t.regex(result.warnings[0]!, /^Two config servers: without h2 .*is read-only/);
 });
 
 test('join: an attempt above all that anybody knows to be over', t => {

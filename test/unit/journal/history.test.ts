@@ -400,14 +400,14 @@ test('a version is chosen by the beginning of its hash', t => {
 				time: 'T',
 				size: 3,
 				mode: 0o600,
-				uid: 1,
-				gid: 2,
+				uid: 54_321,
+				gid: 54_322,
 				path: '',
 				pathBytes: '',
 				removed: false,
 				content: '',
 			},
 		]),
-		'VERSION       TIME  SIZE  MODE  OWNER\nabababababab  T     3     0600  1:2\n',
+		'VERSION       TIME  SIZE  MODE  OWNER        AUTHOR  REF\nabababababab  T     3 B   0600  54321:54322  -       @-1\n',
 	);
 });

@@ -56,10 +56,10 @@ test('lines for people', t => {
 	const text = (value: object) => logText(JSON.stringify(value), () => 'h1');
 	t.is(
 		text({...record, result: 'ok', writes: 2, bytes: 9}),
-		'2026-01-31T12:00:00.000Z h1 uid=0 sh[5] write a 9 bytes in 2',
+		'2026-01-31T12:00:00.000Z h1 root sh[5] write a (9 B in 2 writes)',
 	);
 	t.true(text({...record, result: 'ENOSPC', to: 'b'}).endsWith('write a -> b ENOSPC'));
 	t.regex(text({...base, kind: 'missing', from: 3, to: 4}), /records 3 to 4 are missing/);
-	t.regex(text({...base, kind: 'cut-off'}), /cut off/);
+	t.regex(text({...base, kind: 'cut-off'}), /unclean shutdown/);
 	t.throws(() => text({}), {code: 'HEKAFS_PEER_INVALID'});
 });

@@ -56,9 +56,9 @@ test('people read path, servers, reason', t => {
 		quarantineText([item(0)]),
 		/^ID +PATH +TYPE +SIZE +LOST ON +KEPT FROM\n\d{8}T\d{6}Z-3f2a +tenants\/a.conf +file +12 +h2 +h1\n$/,
 	);
-	t.is(quarantineText([]), 'nothing is in the quarantine\n');
+	t.is(quarantineText([]), 'The quarantine is empty.\n');
 	t.regex(
 		itemText(item(0), ['-rw-r----- a.conf']),
-		/because +its version contains the others\n[^]*\n\n-rw-r----- a.conf\n$/,
+		/reason +its version contains the others\n[^]*\n\n-rw-r----- a.conf\n$/,
 	);
 });
