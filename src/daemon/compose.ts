@@ -507,6 +507,7 @@ export const compose = async (
 				else node.problems.set('port', reasonFor.portInUse(problem));
 			},
 			report: () => reporter.report(),
+			contacts: () => discovery.listContacts(),
 			metrics: async () => reporter.metrics(),
 			// Otherwise monitoring could see a closed gate for a minute.
 			onWatched: () => loop.resume(),

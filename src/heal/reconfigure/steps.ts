@@ -37,7 +37,7 @@ import {
 /** The state that the steps of one change share. */
 export interface ChangeContext {
 	readonly node: Node;
-	readonly progress: (text: string, done?: number, total?: number) => void;
+	readonly progress: (text: string, done?: number, total?: number, step?: string) => void;
 	/** The change on which the old set votes; undefined for a bootstrap. */
 	readonly change: SetChange | undefined;
 	/** The set before the change; undefined for a bootstrap. */
