@@ -226,7 +226,7 @@ nativeTest(
 		const partial = await h1.hfs(['locks', file]).finally(() => cluster.daemon(h3).signal('SIGCONT'));
 		t.is(partial.exitCode, 3);
 		t.regex(partial.stdout, new RegExp(`/script +h2 +flock +exclusive +held +${pid} +sleep +nobody$`, 'm'));
-		t.regex(partial.stderr, /^Could not list the locks on h3: .*did not answer/m);
+		t.regex(partial.stderr, /^Could not list the locks on h3: .*did not respond/m);
 
 		holder.signal('SIGKILL');
 		t.is(await waiter.exited, 0);

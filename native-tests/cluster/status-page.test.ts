@@ -38,10 +38,15 @@ nativeTest(NEEDS, 'the status page of a config server, in Chromium', async t => 
 	await using browser = await Chromium.start(h1.namespaces.enterNetwork);
 	const url = `http://${h1.address}:8080/`;
 	const {page, problems, requests} = await browser.open(url, 1280);
-	t.is(await page.title(), 'Healthy · h1 · HekaFS');
+	t.is(await page.title(), 'h1: healthy · HekaFS');
 	await until(page, '#live', /^Live$/);
-	t.regex(await page.locator('#servers tbody').innerText(), /h1 \(this node\).*up.*there/s);
-	t.deepEqual(await tabStops(page), ['State as JSON', 'Figures for Prometheus']);
+	t.deepEqual(await page.locator('#status dt').allInnerTexts(), ['Health', 'Quorum', 'Mount', 'Heals']);
+	t.regex(
+		await page.locator('#summary').innerText(),
+		/1 of 1 server up, 1 needed.*\/etc\/hekafs, epoch 1.*none pending/s,
+	);
+	t.regex(await page.locator('#nodes tbody').innerText(), /^h1 \(local\).*server\s+up\s+\d+\.\d+/s);
+	t.deepEqual(await tabStops(page), ['Status as JSON', 'Prometheus metrics']);
 
 	const narrow = await browser.open(url, 400);
 	const width = await narrow.page.evaluate<number>('document.documentElement.scrollWidth');
@@ -67,15 +72,15 @@ nativeTest(NEEDS, 'the status page of a config server, in Chromium', async t => 
 	await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
 	await untilSentinel(h1, 'writable', false);
 	let before = performance.now();
-	await until(page, '#verdict h2', 'Writes are refused');
+	await until(page, '#health', 'refusing writes');
 	t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
 	await until(page, '#reasons', /marker-missing/);
-	t.regex(await page.locator('#servers tbody').innerText(), /missing/);
-	t.is(await page.title(), 'Writes are refused · h1 · HekaFS');
+	t.regex(await page.locator('#nodes tbody').innerText(), /marker missing/);
+	t.is(await page.title(), 'h1: refusing writes · HekaFS');
 	await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
 	await untilSentinel(h1, 'healthy', true);
 	before = performance.now();
-	await until(page, '#verdict h2', 'Healthy');
+	await until(page, '#health', 'healthy');
 	t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
 
 	t.deepEqual(problems, []);
@@ -84,7 +89,7 @@ nativeTest(NEEDS, 'the status page of a config server, in Chromium', async t => 
 	// hekafsd goes: the page says that it knows no more, and follows again when it is back.
 	const daemon = cluster.daemon(h1);
 	daemon.signal('SIGTERM');
-	await until(page, '#live', /^No answer from hekafsd/);
+	await until(page, '#live', /^Connection to hekafsd lost/);
 	await waitFor(() => !daemon.running(), {what: 'hekafsd has ended'});
 	await cluster.start(h1);
 	await until(page, '#live', /^Live$/);

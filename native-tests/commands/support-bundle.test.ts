@@ -54,10 +54,10 @@ nativeTest(
 				what: `hekafsd says ${text}`,
 			});
 		};
-		await said('validator json looks at');
+		await said('validator json loaded for');
 		t.not((await h1.exec(['cp', '/etc/hostname', `${ROOT}/${PLANTED.name}/x.json`])).exitCode, 0);
 		await said(`refused ${PLANTED.name}/x.json`);
-		await said(`hook reload says: ${PLANTED.said}`);
+		await said(`hook reload output: ${PLANTED.said}`);
 		await h1.shell('cat >> /var/log/hekafs/hekafsd.log', [], {input: cluster.daemon(h1).output()});
 		await config(h1, 'history', `${PLANTED.name}/a ${PLANTED.blank}.conf`).catch(() => '');
 		await h1.shell(

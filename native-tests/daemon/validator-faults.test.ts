@@ -14,21 +14,21 @@ const NEEDS = ['root', 'fuse'] as const;
 const when = (word: string, does: string): string => `if (file.text.includes('${word}')) { ${does} }`;
 
 const FAULTS: readonly (readonly [string, string, RegExp])[] = [
-	['an endless loop', 'for (;;);', /took longer than 5 s/],
+	['an endless loop', 'for (;;);', /timed out after 5 s/],
 	[
 		'a promise that never settles',
 		'await new Promise(() => setInterval(() => 0, 1000))',
-		/took longer than 5 s/,
+		/timed out after 5 s/,
 	],
 	[
 		'objects without end',
 		'const a = []; for (;;) a.push({a, b: String(Math.random())});',
-		/it was ended by SIG|took longer/,
+		/it was ended by SIG|timed out/,
 	],
 	[
 		'buffers without end',
 		'const a = []; for (;;) a.push(Buffer.alloc(1 << 26, 1));',
-		/allocation failed|Failed to allocate|took longer|it was ended/,
+		/allocation failed|Failed to allocate|timed out|it was ended/,
 	],
 	['an exit', 'process.exit(0)', /it ended with exit code 0/],
 	['a crash', 'process.abort()', /it was ended by SIGABRT/],
@@ -37,11 +37,11 @@ const FAULTS: readonly (readonly [string, string, RegExp])[] = [
 		'setTimeout(() => { throw new Error("late"); }); await new Promise(() => 0)',
 		/it ended with exit code 1.*late/,
 	],
-	['something of its own', 'process.send("hello")', /it sent something of its own/],
+	['something of its own', 'process.send("hello")', /sent an unexpected IPC message/],
 	[
 		'output without end',
 		'for (;;) process.stdout.write("x".repeat(65536))',
-		/took longer|it ended|it was ended/,
+		/timed out|it ended|it was ended/,
 	],
 ];
 
@@ -118,7 +118,7 @@ nativeTest(
 		t.is((await write(daemon, 'x.txt', 'loop')).exitCode, 1);
 		t.regex(
 			(await daemon.shell('cat "$1"/.hekafs/rejected')).stdout,
-			/words\tthe validator failed: it took longer than 5 s\n$/,
+			/words\tthe validator failed: timed out after 5 s\n$/,
 		);
 		await waitFor(() => started(running.child.pid!).length === 0, {
 			what: 'no process stays',
@@ -218,7 +218,7 @@ nativeTest(
 		t.is(checked.exitCode, 2);
 		for (const said of [
 			/syntax\.mjs: .*Unexpected/,
-			/nothing\.mjs: its default export is no function/,
+			/nothing\.mjs: the default export is not a function/,
 			/pathless\.js: names no paths/,
 			/open\.mjs: .* is writable by its group or by all users.*chmod go-w/,
 			/headless: names no paths.*hekafs-paths/,
@@ -226,7 +226,7 @@ nativeTest(
 			t.regex(checked.stderr, said);
 		t.notRegex(checked.stderr, /README|common/);
 		const running = await daemon.start(folder.flags);
-		await untilSaid(running, /validator syntax\.mjs can't be used/);
+		await untilSaid(running, /validator syntax\.mjs failed to load/);
 		t.is((await write(daemon, 'a', 'x')).exitCode, 0);
 		for (const name of ['syntax.mjs', 'nothing.mjs', 'pathless.js', 'open.mjs', 'headless'])
 			folder.remove(name);

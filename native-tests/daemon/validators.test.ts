@@ -1,4 +1,5 @@
 /** Validators: what they refuse never becomes the file, by whichever way it comes; who writes is told; others see the old content. */
+import {createHash} from 'node:crypto';
 import {readFileSync, writeFileSync} from 'node:fs';
 import path from 'node:path';
 import {type ExecutionContext} from 'ava';
@@ -312,10 +313,106 @@ nativeTest(
 		const running = await daemon.start(folder.flags);
 		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
 		folder.validator('json.mjs', ['**/*.json'], JSON_CHECK);
-		await untilSaid(running, 'json.mjs looks at **/*.json');
+		await untilSaid(running, 'json.mjs loaded for **/*.json');
 		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 1);
 		folder.remove('json.mjs');
-		await untilSaid(running, 'json.mjs is out of use');
+		await untilSaid(running, 'json.mjs unloaded');
 		t.is((await daemon.shell('/bin/echo broken > "$1"/a.json')).exitCode, 0);
 	},
 );
+
+nativeTest(
+	NEEDS,
+	'logs rejected writes without their content, and does not treat them as changes',
+	async t => {
+		await using daemon = new LocalDaemon();
+		const folder = new PluginFolder(daemon);
+		folder.validator(
+			'json.mjs',
+			['**/*.json'],
+			'if (!file.text.startsWith("{")) return `invalid: ${file.text}`',
+		);
+		await daemon.start(folder.flags);
+		await daemon.shell('cd "$1" && echo {} > a.json && chmod 666 a.json');
+		const historyBefore = (await daemon.hfs('history', '--json', 'a.json')).stdout;
+		await daemon.shell(
+			`cd "$1" && setpriv --reuid 1234 --regid 1234 --clear-groups sh -c 'echo SECRET > a.json'`,
+		);
+		await daemon.shell('cd "$1" && echo SECRET > draft && ln draft b.json');
+		const rejections = await waitFor(
+			async () => {
+				const lines = (await daemon.hfs('log', '--json')).stdout
+					.split('\n')
+					.filter(line => line.includes('"validator"'));
+				return lines.length >= 2 && lines.map(line => JSON.parse(line) as unknown);
+			},
+			{what: 'both rejections are in the log'},
+		);
+		t.is(rejections.length, 2);
+		t.like(rejections, [
+			{path: 'a.json', uid: 1234, command: 'sh', result: 'EINVAL', validator: 'json.mjs'},
+			{path: 'b.json', uid: 0, command: 'ln', result: 'EINVAL', validator: 'json.mjs'},
+		]);
+		t.regex((await daemon.hfs('log')).stdout, /1234.*a\.json.*rejected by json\.mjs/);
+		t.regex(await read(daemon, '.hekafs/rejected'), /invalid: SECRET/);
+		t.is(
+			(await daemon.exec(['grep', '-r', 'SECRET', path.join(daemon.backing, '.hekafs/journal')])).exitCode,
+			1,
+		);
+		t.is((await daemon.hfs('history', '--json', 'a.json')).stdout, historyBefore);
+	},
+);
+
+nativeTest(NEEDS, 'hfs_config validate runs the matching validators and saves nothing', async t => {
+	await using daemon = new LocalDaemon();
+	await validating(daemon);
+	const draft = path.join(daemon.directory, 'draft');
+	writeFileSync(draft, '{"new":1}');
+	t.like(await daemon.hfs('validate', draft, '--as', 'a.json'), {
+		exitCode: 0,
+		stdout: 'a.json: accepted by json.mjs\n',
+	});
+	t.is((await daemon.hfs('validate', draft)).exitCode, 3);
+	writeFileSync(draft, '{');
+	const rejected = await daemon.hfs('validate', draft, '--as', 'a.json', '--json');
+	t.is(rejected.exitCode, 6);
+	t.like(JSON.parse(rejected.stdout), {
+		result: 'rejected',
+		validators: [{name: 'json.mjs', result: 'rejected'}],
+	});
+	await daemon.shell('mkdir "$1"/d && echo [] > "$1"/d/b.json');
+	t.is(
+		(await daemon.hfs('validate', path.join(daemon.mountpoint, 'd/b.json'))).stdout,
+		'd/b.json: accepted by json.mjs\n',
+	);
+	await staysOld(t, daemon, 'after validate');
+	t.is(await read(daemon, '.hekafs/rejected'), '');
+	t.notRegex((await daemon.hfs('log')).stdout, /a\.json/);
+});
+
+nativeTest(NEEDS, 'hfs_config plugins reports non-executable plugins until their mode is fixed', async t => {
+	await using daemon = new LocalDaemon();
+	const folder = new PluginFolder(daemon);
+	const install = (mode: number): void => {
+		for (const name of ['check', 'hooks.d/reload'])
+			folder.file(name, '#!/bin/sh\n# hekafs-paths: *.conf\n', mode);
+	};
+	install(0o644);
+	const running = await daemon.start(folder.flags);
+	await untilSaid(running, 'hook reload skipped: not executable');
+	const {exitCode, stdout} = await daemon.hfs('plugins');
+	t.is(exitCode, 3);
+	t.regex(stdout, /check: not executable.*chmod \+x \S+\/check$/m);
+	t.regex(stdout, /reload: not executable.*chmod \+x \S+\/hooks\.d\/reload$/m);
+	install(0o755);
+	await waitFor(async () => (await daemon.hfs('plugins')).exitCode === 0, {what: 'no problems are reported'});
+	await untilSaid(running, 'validator check loaded');
+	const digest = createHash('sha256')
+		.update(readFileSync(path.join(folder.directory, 'check')))
+		.digest('hex')
+		.slice(0, 16);
+	t.like(JSON.parse((await daemon.hfs('plugins', '--json')).stdout), {
+		validators: [{name: 'check', digest}],
+		hooks: [{name: 'reload'}],
+	});
+});

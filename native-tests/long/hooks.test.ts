@@ -137,7 +137,7 @@ nativeTest(
 		t.like(await hooked.facts(), {state: 'ready', succeeded: changes.length, failed: 0, last: {exitCode: 0}});
 		t.regex(
 			running.output(),
-			/hook haproxy says: well\n.*hook haproxy, paths changed: 1, ran for [\d.]+ s: exit code 0\n/,
+			/hook haproxy output: well\n.*hook haproxy ran for [\d.]+ s on 1 changed path: exit code 0\n/,
 		);
 		const text = await daemon.hfs('plugins');
 		t.regex(text.stdout, /^HOOK .*\nhaproxy +ready +6 +0 .*haproxy\/\*\.cfg/);
@@ -214,11 +214,8 @@ nativeTest(
 		t.true(processesWith(mark).length > 0, 'it still ran');
 		const facts = await hooked.untilFacts('it was killed', ({failed}) => failed === 1);
 		t.like(facts, {state: 'retrying', last: {exitCode: null}});
-		t.regex(facts.lastError!.message, /^it took longer than 5 s/);
-		t.regex(
-			running.output(),
-			/hook haproxy, paths changed: 1, ran for 5\.\d+ s: failed: it took longer than 5 s/,
-		);
+		t.regex(facts.lastError!.message, /^timed out after 5 s/);
+		t.regex(running.output(), /hook haproxy ran for 5\.\d+ s on 1 changed path: failed: timed out after 5 s/);
 		// During the next try.
 		await hooked.untilRuns(2);
 		await daemon.stop();
@@ -251,7 +248,7 @@ nativeTest(
 			shown.stdout,
 			/haproxy +failing +0 +4 .*\nhaproxy failed at \S+: it ended with exit code 3 the port is taken\n/,
 		);
-		t.regex(running.output(), /hook haproxy is not tried again/);
+		t.regex(running.output(), /hook haproxy will not be retried/);
 		await delay(UNTIL_QUIET_MS);
 		t.is(hooked.runs().length, 4);
 		const metrics = await daemon.shell('cat "$1"/.hekafs/metrics');
@@ -327,16 +324,16 @@ nativeTest(
 		t.is(broken.exitCode, 2);
 		t.regex(
 			broken.stderr,
-			/\n {2}haproxy: hekafs-limit: 'forever' is no number of seconds from 0\.1 to 3600/,
+			/\n {2}haproxy: hekafs-limit: 'forever' is not a number of seconds from 0\.1 to 3600/,
 		);
 		const running = await daemon.start(hooked.folder.flags);
 		t.is((await daemon.hfs('plugins')).exitCode, 3);
 		hooked.hook();
-		await untilSaid(running, 'hook haproxy runs after changes of haproxy/*.cfg haproxy/*.d/*');
+		await untilSaid(running, 'hook haproxy loaded for haproxy/*.cfg haproxy/*.d/*');
 		t.regex((await check()).stdout, /^hook {12}haproxy {18}haproxy\/\*\.cfg haproxy\/\*\.d\/\*$/m);
 		t.is((await daemon.hfs('plugins')).exitCode, 0);
 		hooked.folder.remove('hooks.d/haproxy');
-		await untilSaid(running, 'hook haproxy is out of use');
+		await untilSaid(running, 'hook haproxy unloaded');
 		await hooked.shell('echo 1 > haproxy/a.cfg');
 		await delay(UNTIL_QUIET_MS);
 		t.deepEqual(hooked.runs(), []);

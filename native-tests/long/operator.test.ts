@@ -73,7 +73,7 @@ nativeTest(
 		t.regex(await firstHost.run(['ls', '/var/lib/hekafs/retired']), /\S/);
 		// The tidy end of `--no-wait`: it says how to watch.
 		await waitFor(
-			async () => /watch it with: hfs_config status/.test(await config(firstHost, 'serve', '--no-wait')),
+			async () => /Run hfs_config status until/.test(await config(firstHost, 'serve', '--no-wait')),
 			{
 				intervalMs: 1000,
 				what: 'the retired node serves again',

@@ -28,6 +28,7 @@ const lineSchema = z.object({
 	bytes: z.number().optional(),
 	name: z.string().optional(),
 	fingerprint: z.string().optional(),
+	validator: z.string().optional(),
 });
 
 /** @param text such as `90s`, `15m`, `2h` or `3d`. @returns Milliseconds; undefined for any other text. */
@@ -75,6 +76,7 @@ export const logText = (json: string, nodeName: (uuid: string) => string): strin
 		return `${begin} -- ${l.operation ?? '?'} ${l.name ?? '?'}, key ${l.fingerprint?.slice(0, 16) ?? '?'}`;
 	const who = `uid=${l.uid ?? '?'} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
 	const where = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
+	if (l.validator !== undefined) return `${begin} ${who} write ${where} rejected by ${l.validator}`;
 	const size = l.bytes === undefined ? '' : ` ${l.bytes} bytes in ${l.writes ?? 1}`;
 	return `${begin} ${who} ${l.operation ?? kind} ${where}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;
 };

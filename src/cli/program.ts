@@ -23,6 +23,7 @@ import {addPlan, addVolfile} from './show.ts';
 import {addStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
 import {type Terminal} from './terminal.ts';
+import {addValidate} from './validate.ts';
 
 /** A code and its meaning, in the order of the codes. `hekafsd` and `hfs_config` share them. */
 export const EXIT_TEXTS: ReadonlyArray<readonly [code: number, meaning: string]> = Object.entries({
@@ -62,6 +63,7 @@ const COMMANDS: readonly AddCommand[] = [
 	addReload,
 	addVolfile,
 	addPlugins,
+	addValidate,
 	addLocks,
 	addLog,
 	addHistory,

@@ -317,6 +317,7 @@ const build = (
 		mountpoint,
 		renewal,
 		memberLog: memberLogOf(keys),
+		plugins,
 	});
 	const trust = new Trust({node, keys, discovery, peers: client, loop, changes, backend, run: config.run});
 	const guards = {brickAges, deadChanges: new DeadChanges(node, gluster.marks), fullDisk: new FullDisk(node)};
@@ -485,6 +486,7 @@ export const compose = async (
 				else node.problems.set('port', reasonFor.portInUse(problem));
 			},
 			report: () => reporter.report(),
+			contacts: () => discovery.listContacts(),
 			metrics: async () => reporter.metrics(),
 			// Monitoring is not to see a closed gate for a minute.
 			onWatched: () => loop.resume(),

@@ -9,7 +9,7 @@ import {whomToAsk} from './poll-targets.ts';
 import {run} from '../subprocess/command.ts';
 import {areHealthy, type Knowledge, setsIn} from '../heal/cluster-view.ts';
 import {type FilesystemId, type NodeUuid} from '../membership/ids.ts';
-import {claimsCluster, type PeerAnswer} from '../membership/peer-answer.ts';
+import {claimsCluster, type PeerAnswer, type PeerContact} from '../membership/peer-answer.ts';
 import {reasonFor} from '../membership/reasons.ts';
 import {type Reason} from '../membership/reason.ts';
 import {type Member, type StatusReport} from '../membership/report.ts';
@@ -66,6 +66,7 @@ export class DiscoveryLoop {
 	readonly #o: DiscoveryLoopOptions;
 	/** The last answer of each other node. */
 	#answers: ReadonlyMap<NodeUuid, PeerAnswer> = new Map();
+	readonly #lastContacts = new Map<NodeUuid, {readonly version: string; readonly atMs: number}>();
 	#round = randomInt(ROUNDS_APART);
 	#sinceAll = 0;
 	/** Whether a node has reported something that contradicts what this one knows. */
@@ -111,6 +112,12 @@ export class DiscoveryLoop {
 		if (this.#begin === undefined || (this.#quiet && !this.#arePeersNew)) return;
 		this.#callOff();
 		this.#begin();
+	}
+
+	/** Lists the last successful poll of each peer. */
+	listContacts(): readonly PeerContact[] {
+		const nowMs = performance.now();
+		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
 	}
 
 	stop(): void {
@@ -278,6 +285,9 @@ export class DiscoveryLoop {
 		this.#latest = discovery;
 		this.#notJoined = notJoined;
 		const {others, answers} = discovery;
+		for (const [uuid, answer] of answers)
+			if (answer.kind === 'report')
+				this.#lastContacts.set(uuid, {version: answer.report.version, atMs: performance.now()});
 		if (answers.size === others.length) this.#sinceAll = 0;
 		this.#answers = new Map(
 			others.flatMap(uuid => {

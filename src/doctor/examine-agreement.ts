@@ -6,6 +6,7 @@ import {type StatusReport} from '../membership/report.ts';
 import {type ServerSet, setIdOf} from '../membership/server-set.ts';
 import {byHand, FORGET_FILESYSTEM, hfs, showSpace, START_HEKAFSD_THERE} from './commands.ts';
 import {found, joined, unseen} from './examine-machine.ts';
+import {compareValidators} from './examine-validators.ts';
 import {
 	type Examined,
 	finding,
@@ -250,6 +251,7 @@ export const examineAgreement = (seen: Observations): Examined => {
 	const all = [
 		...told.filter(one => !isSeenDirectly(one, seen)),
 		...(report.kind === 'seen' ? [...sets(report.value, others), ...keyrings(report.value, others)] : []),
+		...(report.kind === 'seen' ? compareValidators(report.value, others) : []),
 	];
 	const passing = report.kind === 'seen' ? report.value.reasons.filter(({code}) => passes(code)) : [];
 	return joined([

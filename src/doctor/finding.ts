@@ -133,6 +133,11 @@ export const CATALOGUE = {
 		'of GlusterFS only the tested versions were tried together',
 	),
 	'hekafs-differs': entry('versions', 'warning', 'the server set must not be changed while versions differ'),
+	'validators-differ': entry(
+		'versions',
+		'warning',
+		'content that one node rejects can be written through another',
+	),
 	'no-trusted-xattrs': entry(
 		'xattr',
 		'problem',

@@ -8,11 +8,11 @@ import {type Credentials} from '../keys/key-store.ts';
 const TLS_HANDSHAKE = 22;
 
 /**
- * Takes over the server's `connection` event. Any client certificate passes the handshake; the request handler checks it against the
- * keyring.
- * @param firstByteMs How long a client may stay silent after connecting.
+ * Takes over the server's `connection` event. Any client certificate passes the handshake; the request handler checks
+ * it against the keyring.
+ * @param firstByteMs How long a client may wait before it sends its first byte.
  * @param closing When aborted, connections that have sent nothing yet are closed.
- * @returns A function that maps the socket of a request to the TCP socket below it.
+ * @returns A function that maps the socket of a request to the underlying TCP socket.
  */
 export const acceptTls = (
 	server: Server,

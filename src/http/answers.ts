@@ -1,15 +1,15 @@
-/** Writes answers: text, JSON, and errors as JSON with the HTTP status that fits their code. */
+/** Writes HTTP responses, and converts errors to and from their JSON form and HTTP status. */
 import {type ServerResponse} from 'node:http';
 import {describeError, ERROR_CODES, errorCodeOf, HekafsError, type HekafsErrorCode} from '../errors.ts';
 
-/** The form in which an error travels between programs. */
+/** The JSON form of an error. */
 export interface ErrorBody {
 	readonly code: HekafsErrorCode;
 	readonly message: string;
 	readonly remedy?: string;
 }
 
-/** An HTTP error that no handler raised: a wrong path, method or body size. */
+/** A protocol-level error with its own HTTP status, such as an unknown path, a wrong method or an oversized body. */
 export class HttpError extends HekafsError {
 	readonly status: number;
 	readonly headers: Readonly<Record<string, string>>;
@@ -39,7 +39,7 @@ const STATUS_OF: Partial<Record<HekafsErrorCode, number>> = {
 	HEKAFS_TIMEOUT: 504,
 };
 
-/** Converts any error to the form that is sent; other errors than HekafsError become HEKAFS_INTERNAL. */
+/** Converts an error to its JSON form. Errors other than HekafsError get the code HEKAFS_INTERNAL. */
 export const errorBody = (error: unknown): ErrorBody => {
 	const code = errorCodeOf(error) ?? 'HEKAFS_INTERNAL';
 	const remedy =
@@ -55,8 +55,9 @@ export const errorBody = (error: unknown): ErrorBody => {
 };
 
 /**
- * The error in a parsed answer of another program; undefined when there is none, or it does not have our form.
- * @param prefix put before the message: who has answered
+ * Rebuilds an error from a parsed response body.
+ * @param prefix Prepended to the message, to name the sender.
+ * @returns undefined if the value is not an `ErrorBody` with a known code.
  */
 export const errorFromBody = (value: unknown, prefix = ''): HekafsError | undefined => {
 	if (typeof value !== 'object' || value === null || !('code' in value) || !('message' in value))
@@ -71,13 +72,17 @@ export const errorFromBody = (value: unknown, prefix = ''): HekafsError | undefi
 	);
 };
 
-/** Foreign text without control characters (except newline), bounded, fit for a terminal. */
+/**
+ * Makes untrusted text safe for a terminal: truncates it to 4000 characters and replaces control characters other than
+ * newline.
+ */
 export const printable = (text: string): string =>
 	text
 		.slice(0, 4000)
-		// oxlint-disable-next-line no-control-regex -- removing them is the point
+		// oxlint-disable-next-line no-control-regex -- the pattern must match control characters
 		.replaceAll(/[\u0000-\u0009\u000b-\u001f\u007f-\u009f]/g, ' ');
 
+/** Sends a complete, uncacheable response. If headers were already sent, the connection is destroyed instead. */
 export const send = (
 	response: ServerResponse,
 	status: number,
@@ -100,7 +105,7 @@ export const send = (
 	response.end(response.req.method === 'HEAD' ? undefined : bytes);
 };
 
-/** JSON with line breaks, so that `curl` shows it readably. */
+/** Formats JSON with indentation, so that it is readable with `curl`. */
 export const toJsonText = (value: unknown): string => `${JSON.stringify(value, null, 2)}\n`;
 
 const sendJson = (
@@ -110,6 +115,7 @@ const sendJson = (
 	headers: Readonly<Record<string, string>> = {},
 ): void => send(response, status, 'application/json; charset=utf-8', toJsonText(value), headers);
 
+/** Sends an error as JSON, with the HTTP status for its code (500 by default). */
 export const sendError = (response: ServerResponse, error: unknown): void => {
 	const body = errorBody(error);
 	const http = error instanceof HttpError ? error : undefined;

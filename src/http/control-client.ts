@@ -1,4 +1,4 @@
-/** Asks the hekafsd of this node over its Unix socket; used by hfs_config. */
+/** The client for hekafsd's control socket, used by hfs_config. */
 import {statSync} from 'node:fs';
 import path from 'node:path';
 import {StringDecoder} from 'node:string_decoder';
@@ -13,32 +13,32 @@ const MAX_LINE_CHARS = 1024 * 1024;
 const HEALTHS = ['healthy', 'degraded', 'refusing'] as const;
 
 interface ControlMessageReader {
-	/** Takes the next bytes, however they were cut. */
+	/** Consumes a chunk, which may end in the middle of a line or character. */
 	push(chunk: Buffer): void;
 	/**
-	 * The result of the operation, once the stream has ended.
-	 * @throws HekafsError the daemon's error, or HEKAFS_NOT_RUNNING when the stream was cut off
+	 * Returns the result of the operation. Call it after the stream has ended.
+	 * @throws HekafsError The daemon's error, or HEKAFS_NOT_RUNNING if the stream was truncated.
 	 */
 	result(): ControlResult;
 }
 
 const invalid = (): HekafsError =>
-	new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd answered something that hfs_config does not understand', {
+	new HekafsError('HEKAFS_PEER_INVALID', 'hekafsd sent a response that hfs_config cannot parse', {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 
 const countOf = (value: unknown): number | undefined => (typeof value === 'number' ? value : undefined);
 
-/** As `printable`, of any length. */
+/** Replaces control characters, including newline, without truncating. */
 const printableLine = (text: string): string =>
-	// oxlint-disable-next-line no-control-regex -- removing them is the point
+	// oxlint-disable-next-line no-control-regex -- the pattern must match control characters
 	text.replaceAll(/[\u0000-\u001f\u007f-\u009f]/g, ' ');
 
-/** Reads the stream of JSON lines by which hekafsd reports on a long operation. */
+/** Parses the JSON lines that hekafsd streams during a long operation. */
 const readControlMessages = (
 	onProgress: (text: string, done: number | undefined, total: number | undefined) => void,
 	onLine: (text: string) => void = () => undefined,
-	remedy = 'It finishes or undoes the operation when it starts again; then see `hfs_config status`.',
+	remedy = 'hekafsd completes or rolls back the operation when it restarts. Then check `hfs_config status`.',
 ): ControlMessageReader => {
 	const decoder = new StringDecoder('utf8');
 	let rest = '';
@@ -64,7 +64,7 @@ const readControlMessages = (
 			const known = HEALTHS.find(h => h === health);
 			end = {text: printable(text), ...(known === undefined ? {} : {health: known})};
 		}
-		// Messages of unknown types come from a newer hekafsd.
+		// Unknown message types, from a newer hekafsd, are ignored.
 	};
 
 	return {
@@ -80,7 +80,7 @@ const readControlMessages = (
 		result() {
 			take(rest);
 			if (end === undefined)
-				throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd went away before the operation ended', {remedy});
+				throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd exited before the operation finished', {remedy});
 			if (end instanceof HekafsError) throw end;
 			return end;
 		},
@@ -95,24 +95,27 @@ const QUERY_TIMEOUT_MS = 15_000;
 export interface ControlClientOptions {
 	readonly socketPath: string;
 	readonly signal?: AbortSignal;
-	/** How long hekafsd may be silent, in milliseconds. */
+	/** Idle timeout: how long to wait without receiving any data. */
 	readonly silenceMs?: number;
 }
 
 const codeOf = (error: unknown): unknown =>
 	error instanceof Error && 'code' in error ? error.code : undefined;
 
-/** Longer than a start takes on a busy machine. */
+/** Longer than hekafsd takes to start on a busy machine. */
 const RENEWAL_LIMIT_MS = 30_000;
 const RENEWAL_POLL_MS = 50;
 
-/** Whether another hekafsd is just taking the place of the one at this socket. (ADR-0080) */
+/** Whether the hekafsd at this socket is in the middle of a reload (ADR-0080). */
 const isRenewed = (socketPath: string): boolean => {
 	const left = statSync(leftIn(path.dirname(socketPath)), {throwIfNoEntry: false});
 	return left !== undefined && Math.abs(Date.now() - left.mtimeMs) < RENEWAL_LIMIT_MS;
 };
 
-/** @param lost the errors after which the request has not been carried out, or may be carried out twice */
+/**
+ * Retries a request while hekafsd reloads.
+ * @param retryableCodes System error codes after which the request was not executed, or is safe to execute twice.
+ */
 const throughRenewal = async <T>(
 	{socketPath, signal}: ControlClientOptions,
 	lost: readonly string[],
@@ -138,10 +141,10 @@ const connectError = (error: unknown, socketPath: string): HekafsError => {
 		case 'ENOTDIR':
 			return new HekafsError(
 				'HEKAFS_NOT_RUNNING',
-				`hekafsd is not running on this node (nothing at ${socketPath})`,
+				`hekafsd is not running on this node (no socket at ${socketPath})`,
 				{
 					remedy:
-						'Start it (`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit), or name the directory that was given to it: `hfs_config --run DIR …`.',
+						'Start it with `systemctl start hekafsd`, or with `hekafsd --daemonize` if there is no unit. If it uses another run directory, run `hfs_config --run DIR ...`.',
 				},
 			);
 		case 'EACCES':
@@ -150,36 +153,44 @@ const connectError = (error: unknown, socketPath: string): HekafsError => {
 				remedy: 'Run hfs_config as root.',
 			});
 		default:
-			return new HekafsError('HEKAFS_NOT_RUNNING', `hekafsd at ${socketPath} broke the connection off`, {
-				cause: error,
-				remedy: 'See its log, and `hfs_config status` once it runs again.',
-			});
+			return new HekafsError(
+				'HEKAFS_NOT_RUNNING',
+				`hekafsd at ${socketPath} closed the connection unexpectedly`,
+				{
+					cause: error,
+					remedy: 'Check the log of hekafsd. Once it runs again, run `hfs_config status`.',
+				},
+			);
 	}
 };
 
-/** The socket of a hekafsd that was killed takes connections as long as its anchor lives. (ADR-0081) */
+/** The socket of a killed hekafsd still accepts connections while the state holder is alive (ADR-0081). */
 const silenceError = (socketPath: string, silenceMs: number): HekafsError => {
 	const pid = Number(readOrNothing(path.join(path.dirname(socketPath), 'hekafsd.pid')));
 	return pid > 0 && startTicksOf(pid) === undefined
 		? new HekafsError(
 				'HEKAFS_NOT_RUNNING',
-				`hekafsd (process ${pid}) was killed, and no other one has taken over`,
+				`hekafsd (process ${pid}) was killed and has not been restarted`,
 				{
-					remedy: 'Start it (`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit).',
+					remedy:
+						'Start it with `systemctl start hekafsd`, or with `hekafsd --daemonize` if there is no unit.',
 				},
 			)
-		: new HekafsError('HEKAFS_TIMEOUT', `hekafsd did not answer within ${silenceMs / 1000} s`, {
-				remedy: 'Look into its log; the state can be read at .hekafs/reason below the mount point.',
+		: new HekafsError('HEKAFS_TIMEOUT', `hekafsd did not respond within ${silenceMs / 1000} s`, {
+				remedy: 'Check the log of hekafsd, and the file .hekafs/reason in the mount point.',
 			});
 };
 
-/** Runs `work` with a signal that fires when `alive` was not called for `silenceMs`, or when the caller's signal does. */
+/**
+ * Runs `work` with a signal that aborts when the caller's signal does, or when `resetTimer` is not called within the
+ * idle timeout.
+ */
 const withWatch = async <T>(
 	{socketPath, signal, silenceMs = SILENCE_MS}: ControlClientOptions,
 	work: (signal: AbortSignal, alive: () => void) => Promise<T>,
 ): Promise<T> => {
 	const silent = new AbortController();
-	// A hekafsd that takes another one's place has longer than that for its start.
+	// A reload may take longer than the idle timeout.
 	const timer = setTimeout(() => (isRenewed(socketPath) ? timer.refresh() : silent.abort()), silenceMs);
 	try {
 		return await work(signal === undefined ? silent.signal : AbortSignal.any([signal, silent.signal]), () =>
@@ -203,15 +214,15 @@ const failure = (answer: HttpResponse): HekafsError => {
 	}
 	return (
 		errorFromBody(value) ??
-		new HekafsError('HEKAFS_PEER_INVALID', `hekafsd answered with HTTP status ${answer.status}`, {
+		new HekafsError('HEKAFS_PEER_INVALID', `hekafsd responded with HTTP status ${answer.status}`, {
 			remedy: 'Use the hfs_config of the same version as hekafsd.',
 		})
 	);
 };
 
 /**
- * GETs a text.
- * @throws HekafsError HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_TIMEOUT, or the daemon's own error
+ * Sends a GET request and returns the response body. The request is retried during a reload.
+ * @throws HekafsError HEKAFS_NOT_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_TIMEOUT, or the daemon's own error.
  */
 export const queryControl = async (route: string, options: ControlClientOptions): Promise<string> =>
 	await withWatch({silenceMs: QUERY_TIMEOUT_MS, ...options}, async signal => {
@@ -227,9 +238,11 @@ export const queryControl = async (route: string, options: ControlClientOptions)
 	});
 
 /**
- * Runs a long operation and waits for its end.
- * @param onProgress called with each step, in order
- * @throws HekafsError as `queryControl`; HEKAFS_NOT_RUNNING also when hekafsd ends during the operation
+ * Runs a long operation and waits for its result.
+ * @param body Sent as JSON.
+ * @param onProgress Called for each progress message, in order.
+ * @param options `onLine` receives each line of output.
+ * @throws HekafsError As `queryControl`; also HEKAFS_NOT_RUNNING if hekafsd exits during the operation.
  */
 export const runControl = async (
 	route: string,
@@ -238,10 +251,10 @@ export const runControl = async (
 	options: ControlClientOptions & {readonly onLine?: (text: string) => void},
 ): Promise<ControlResult> =>
 	await withWatch(options, async (signal, alive) => {
-		// hekafsd does not go on with an init by itself: the next one does.
+		// Unlike other operations, an interrupted init is not resumed at startup, only by the next init.
 		const remedy =
 			route === '/v1/init'
-				? 'Once it runs again, repeat the same `hfs_config init`: it finishes what was begun, or begins anew.'
+				? 'Once hekafsd runs again, repeat the same `hfs_config init`. It resumes the operation or starts over.'
 				: undefined;
 		const messages = readControlMessages(onProgress, options.onLine, remedy);
 		const ask = async () =>

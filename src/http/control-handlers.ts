@@ -1,4 +1,7 @@
-/** Carries out the requests of hfs_config: changes by heal/, the rest from journal, history and quarantine. */
+/**
+ * Executes the requests of hfs_config. Changes are delegated to src/heal/, and queries to the journal, history and
+ * quarantine.
+ */
 import os from 'node:os';
 import {HekafsError} from '../errors.ts';
 import {type Changes, whileBusy} from '../heal/reconfigure/coordinator.ts';
@@ -16,6 +19,7 @@ import {Departures, nameOf} from '../journal/rename-tracking.ts';
 import {type Member} from '../membership/report.ts';
 import {hasServer, type ServerSet} from '../membership/server-set.ts';
 import {pathFromRoot} from '../util/paths.ts';
+import {type Plugins} from '../plugins/daemon-plugins.ts';
 import {errnoName} from '../posix/errno.ts';
 import {type Quarantine} from '../repair/quarantine.ts';
 import {type RepairSchedule} from '../repair/repair-schedule.ts';
@@ -31,6 +35,7 @@ import {
 	type PlanView,
 	type QuarantineRequest,
 	type ServeRequest,
+	type ValidateRequest,
 	type VersionRequest,
 } from './control.ts';
 
@@ -48,8 +53,8 @@ interface LogSource {
 }
 
 /**
- * Answers `hfs_config log`: first the records in the journals, then new ones. With `follow`, it goes on until hekafsd stops or the asking
- * program has gone, and rejects then.
+ * Streams the audit trail for `hfs_config log`: existing records first, then new ones if `follow` is set.
+ * @throws HekafsError HEKAFS_NOT_RUNNING when following ends, because hekafsd stops or the client disconnects.
  */
 const tellLog = async (
 	{journal, memberLog, mountpoint}: LogSource,
@@ -65,7 +70,8 @@ const tellLog = async (
 		locks,
 	};
 	const tell = (each: LogLine): void => line(JSON.stringify(lineAsJson(each, {errnoName})));
-	// Records that arrive while the files are read are sent after these. Those of other nodes arrive late, and may be among these.
+	// Records that arrive while the journals are read are buffered. Other nodes' records arrive late, so they may be
+	// duplicates.
 	const told = new Set<string>();
 	const keyOf = (each: LogLine): string =>
 		each.kind === 'record' ? `${each.node} ${each.record.counter}` : '';
@@ -88,22 +94,22 @@ const tellLog = async (
 		early.forEach(onLine);
 		if (!signal.aborted)
 			await new Promise<void>(resolve => signal.addEventListener('abort', () => resolve(), {once: true}));
-		// If the asking program has gone, nobody reads this.
-		throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd stops', {
-			remedy: 'What is changed from now on is told when you run the same again.',
+		// If the client disconnected, this error is discarded.
+		throw new HekafsError('HEKAFS_NOT_RUNNING', 'hekafsd is stopping', {
+			remedy: 'Run the command again to follow further changes.',
 		});
 	} finally {
 		for (const end of ends) end();
 	}
 };
 
-/** A shorter beginning of a hash could fit many versions. */
+/** A shorter hash prefix could match many versions. */
 const MIN_DIGITS = 4;
 
 const noHistory = (path: string): HekafsError =>
 	new HekafsError('HEKAFS_REFUSED', `there is no history of ${pathText(Buffer.from(path))}`, {
 		remedy:
-			'Kept are the last versions of files of at most 512 KiB that were changed through the mount point; see who changed what with: hfs_config log',
+			'History covers recent versions of files up to 512 KiB that were changed through the mount point. To see all changes, run: hfs_config log',
 	});
 
 const asJson = (version: KeptVersion): Readonly<Record<string, unknown>> => ({
@@ -117,8 +123,8 @@ const asJson = (version: KeptVersion): Readonly<Record<string, unknown>> => ({
 });
 
 /**
- * Sends a JSON object for each version, oldest first. For a directory: one for the newest version of each file below it, with its `path` for
- * people and as `pathBytes`.
+ * Streams one JSON object per version, oldest first. For a directory, streams the newest version of each file below
+ * it, with a printable `path` and the base64 `pathBytes`.
  */
 const tellHistory = async (
 	{journal, mountpoint}: LogSource,
@@ -129,7 +135,7 @@ const tellHistory = async (
 	const versions = await journal.versionsOf(Buffer.from(path));
 	const below = await journal.newestBelow(Buffer.from(path));
 	const last = versions.at(-1);
-	// A directory may have got a name that was a file's, or the other way round: what was changed last counts.
+	// The path may have been a file at one time and a directory at another. The more recent change decides.
 	if (last !== undefined && below.every(({timeMs}) => timeMs <= last.timeMs)) {
 		for (const version of versions) line(JSON.stringify(asJson(version)));
 		return;
@@ -143,21 +149,21 @@ const tellHistory = async (
 };
 
 /**
- * The newest version that fits the given beginning. Pure.
- * @throws HekafsError HEKAFS_REFUSED when no content fits, or several do
+ * Selects the newest version whose hash starts with a prefix of at least four digits.
+ * @throws HekafsError HEKAFS_REFUSED if the prefix matches no version or is ambiguous.
  */
 export const chooseVersion = (versions: readonly KeptVersion[], wanted: string): KeptVersion => {
 	const matching = versions.filter(({hash}) => wanted.length >= MIN_DIGITS && hash.startsWith(wanted));
 	const chosen = matching.at(-1);
-	const remedy = 'List them with: hfs_config history PATH';
+	const remedy = 'List the versions with: hfs_config history PATH';
 	if (chosen === undefined)
-		throw new HekafsError('HEKAFS_REFUSED', `no version '${wanted}' is kept`, {remedy});
+		throw new HekafsError('HEKAFS_REFUSED', `version '${wanted}' is not in the history`, {remedy});
 	if (matching.some(({hash}) => hash !== chosen.hash))
-		throw new HekafsError('HEKAFS_REFUSED', `'${wanted}' can mean several versions`, {remedy});
+		throw new HekafsError('HEKAFS_REFUSED', `version '${wanted}' is ambiguous`, {remedy});
 	return chosen;
 };
 
-/** One JSON object: the version, its `path` from the root, its `content` in base64. */
+/** Sends one JSON object: the version, its `path` relative to the root, and its `content` in base64. */
 const tellVersion = async (
 	source: LogSource,
 	request: VersionRequest,
@@ -169,15 +175,19 @@ const tellVersion = async (
 	const version = chooseVersion(versions, request.version.toLowerCase());
 	const content = await source.journal.content(version);
 	if (content === null)
-		throw new HekafsError('HEKAFS_STATE_INVALID', `the content of ${version.hash} is not there any more`, {
-			remedy: 'Choose another version: hfs_config history PATH',
-		});
+		throw new HekafsError(
+			'HEKAFS_STATE_INVALID',
+			`the content of version ${version.hash} is no longer stored`,
+			{
+				remedy: 'Choose another version: hfs_config history PATH',
+			},
+		);
 	line(JSON.stringify({...asJson(version), path, content: content.toString('base64')}));
 };
 
 /**
- * Sends a JSON object for each name: whether its file was renamed, and the owner and mode of a directory that had it, as far as the
- * journals reach.
+ * Sends one JSON object per missing path: whether the file was renamed and, for a directory, its last owner and mode.
+ * Limited to what the journals still hold.
  */
 const tellGone = async (
 	{journal, mountpoint}: LogSource,
@@ -193,12 +203,12 @@ const tellGone = async (
 	}
 };
 
-/** A piece of an archive in one line; base64 makes it a third longer. */
+/** Archive bytes per line; base64 adds a third. */
 const PIECE_BYTES = 192 * 1024;
 
 /**
- * Answers `hfs_config quarantine`: lists versions, sends an archive, or removes versions.
- * @returns the closing text
+ * Handles `hfs_config quarantine`: lists versions, streams an archive, or purges versions.
+ * @returns The final message for the user.
  */
 const tellQuarantine = async (
 	quarantine: Quarantine,
@@ -219,49 +229,52 @@ const tellQuarantine = async (
 		}
 		case 'purge': {
 			const count = await quarantine.purge(request.ids);
-			return `${count} removed for good`;
+			return `${count} ${count === 1 ? 'version' : 'versions'} permanently deleted`;
 		}
 	}
 };
 
+/** Dependencies of the control handlers. */
 export interface ControlOptions {
 	readonly node: Node;
 	readonly loop: Loop;
 	readonly changes: Changes;
 	readonly members: () => readonly Member[];
 	readonly backend: 'gluster' | 'local';
-	/** The client volfile of a set, as this node uses it. */
+	/** Renders this node's client volfile for a server set. */
 	readonly volfile: (set: ServerSet) => string;
 	readonly journal: Journal;
 	readonly memberLog: MemberLog;
 	readonly mountpoint: string;
 	readonly repairs: RepairSchedule;
+	readonly plugins: Pick<Plugins, 'dryRun'>;
 	readonly renewal: Renewing;
 }
 
-/** How another hekafsd takes the place of this one. */
+/** Reloads hekafsd by re-executing it. */
 export interface Renewing {
-	/** @throws HekafsError when the program or the settings, as they are now, can't be used */
+	/** @throws HekafsError If the installed binary or the current settings are unusable. */
 	check(): Promise<void>;
-	/** @throws HekafsError HEKAFS_BUSY when that is not possible now: nothing has changed then */
+	/** @throws HekafsError HEKAFS_BUSY if a reload is not possible now; nothing has changed in that case. */
 	begin(): Promise<void>;
 }
 
-/** How long `init` waits for what this node is doing just now. */
+/** How long `init` waits for another operation on this node to finish. */
 const INIT_WAIT_MS = 15_000;
 
 const HOW_TO_WATCH =
-	'it is being filled from the others and counts as a copy only then; watch it with: hfs_config status (until it is healthy)';
+	'The new brick is being filled and counts as a replica only once that is done. Run hfs_config status until it reports healthy.';
 
 const notHere = (what: string): HekafsError =>
 	new HekafsError(
 		'HEKAFS_REFUSED',
-		`${what} needs the gluster backend; this hekafsd runs with --backend local`,
+		`${what} requires the gluster backend, but hekafsd runs with --backend local`,
 		{
 			remedy: 'A local directory has no servers. Start hekafsd without --backend.',
 		},
 	);
 
+/** The daemon's implementation of the control operations; see `ControlOperations` for each method. */
 export class DaemonControl implements ControlOperations {
 	readonly #o: ControlOptions;
 
@@ -286,10 +299,10 @@ export class DaemonControl implements ControlOperations {
 	): Promise<ControlResult> {
 		this.#requireGluster('retire');
 		const text = await this.#o.changes.retire({...asker, subject: node ?? this.#o.node.self, force});
-		// Logged only now, since the retirement may have been refused.
+		// Logged afterwards, because the retirement may be refused.
 		if (force)
 			this.#o.node.ports.log(
-				`forced by the operator, who says that ${node ?? 'this node'} is off for good: what only it held is given up`,
+				`forced by the operator, who declared ${node ?? 'this node'} permanently lost: data that only it held is discarded`,
 			);
 		return {text};
 	}
@@ -307,34 +320,36 @@ export class DaemonControl implements ControlOperations {
 				'HEKAFS_REFUSED',
 				`writes are refused now: ${decision.reasons.map(r => r.text).join('; ')}`,
 				{
-					remedy: decision.reasons[0]?.remedy ?? 'Look with: hfs_config status',
+					remedy: decision.reasons[0]?.remedy ?? 'Run: hfs_config status',
 				},
 			);
 		}
-		progress('filling in the initial values');
+		progress('writing the initial tree');
 		const entries =
 			tree ??
 			initialTree({
 				filesystemId: node.state?.filesystemId,
 				servers: node.state?.set.servers ?? [],
-				// This node is not in the list if it is no server.
+				// The member list does not include this node.
 				members: [...members(), {uuid: node.self, addresses: [os.hostname()]}],
 			});
-		// One at a time on this node; between nodes the lock in the filesystem decides.
+		// This serializes init on this node; a lock in the filesystem serializes it across nodes.
 		const count = await node.exclusive(INIT_WAIT_MS, async () =>
 			initialise(store, entries, `${node.self}-${process.pid}`),
 		);
-		return {text: `the config filesystem is initialised: ${entries.length} entries, ${count} at the top`};
+		return {
+			text: `initialized the config filesystem: ${entries.length} ${entries.length === 1 ? 'entry' : 'entries'}, ${count} at the top level`,
+		};
 	}
 
 	async heal({keep}: HealRequest, {progress}: ControlContext): Promise<ControlResult> {
-		progress('looking, healing and counting');
+		progress('starting heals and counting pending entries');
 		const {node, loop, repairs} = this.#o;
 		await this.#atRest(progress);
 		const set = node.current?.set;
 		if (keep !== undefined && (set === undefined || !hasServer(set, node.self)))
-			throw new HekafsError('HEKAFS_REFUSED', 'only config servers choose between versions', {
-				remedy: 'Run it on one of them; they are listed by: hfs_config status',
+			throw new HekafsError('HEKAFS_REFUSED', '--keep can only be used on a config server', {
+				remedy: 'Run the command on a config server. To list them, run: hfs_config status',
 			});
 		if (set !== undefined && loop.notJoined === undefined) await startServing(node, set);
 		if (keep !== undefined || (loop.heals?.splitBrain ?? 0) > 0) await repairs.now(keep);
@@ -350,14 +365,14 @@ export class DaemonControl implements ControlOperations {
 	async remount({progress}: ControlContext): Promise<ControlResult> {
 		this.#requireGluster('remount');
 		const {node, loop, changes} = this.#o;
-		// A remount must not wait for a mount that hangs, which it is there to replace.
+		// Do not wait for a hung mount: replacing it is the purpose of a remount.
 		if (node.look?.kind !== 'silent') await this.#atRest(progress);
 		const set = node.state?.set;
 		if (set === undefined)
 			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem to mount', {
-				remedy: 'Found one with: hfs_config serve',
+				remedy: 'Create one with: hfs_config serve',
 			});
-		progress(`mounting epoch ${set.epoch} anew`);
+		progress(`remounting epoch ${set.epoch}`);
 		await changes.remount();
 		const {health} = await loop.untilCounted();
 		return {text: `generation ${node.current?.generation ?? 0} is in use`, health};
@@ -366,10 +381,10 @@ export class DaemonControl implements ControlOperations {
 	async reload({progress, signal}: ControlContext): Promise<ControlResult> {
 		const {node, loop, renewal} = this.#o;
 		loop.resume();
-		progress('trying the program and the settings');
+		progress('checking the new binary and settings');
 		await renewal.check();
 		await whileBusy(node, {progress, signal}, async () => renewal.begin());
-		// From then on nobody reaches this hekafsd, and the next request waits for the other one.
+		// From here on this process accepts no requests; new ones wait for the next process.
 		await new Promise(resolve => signal.addEventListener('abort', resolve, {once: true}));
 		return {text: ''};
 	}
@@ -404,11 +419,22 @@ export class DaemonControl implements ControlOperations {
 		return {text: await tellQuarantine(this.#o.repairs.quarantine, request, context)};
 	}
 
+	async validate(request: ValidateRequest, context: ControlContext): Promise<ControlResult> {
+		const path = pathFromRoot(request.path, this.#o.mountpoint);
+		if (path === '')
+			throw new HekafsError('HEKAFS_USAGE', `${request.path} is the root directory, not a file`);
+		// Validators may read other files of the tree.
+		await this.#afterChange(context);
+		const validators = await this.#o.plugins.dryRun(path, request.content);
+		context.line(JSON.stringify({path: pathText(Buffer.from(path)), validators}));
+		return {text: ''};
+	}
+
 	async plan(): Promise<PlanView> {
 		const {loop, repairs} = this.#o;
 		const correction = await loop.plannedCorrection();
 		const {health, reasons} = loop.decision;
-		const why = reasons.map(r => r.text).join('; ') || 'everything is as it should be';
+		const why = reasons.map(r => r.text).join('; ') || 'no problems found';
 		const steps = [
 			...(correction.kind === 'none'
 				? []
@@ -420,25 +446,28 @@ export class DaemonControl implements ControlOperations {
 		return {summary: `${health}; ${count}`, steps};
 	}
 
-	// oxlint-disable-next-line typescript/require-await -- the interface is asynchronous, this answer is at hand
+	// oxlint-disable-next-line typescript/require-await -- the interface is asynchronous, but this result is in memory
 	async volfile(): Promise<string> {
 		this.#requireGluster('volfile');
 		const {node} = this.#o;
 		const set = node.current?.set ?? node.state?.set;
 		if (set === undefined) {
 			throw new HekafsError('HEKAFS_REFUSED', 'there is no config filesystem, so it has no volfile', {
-				remedy: 'Found one with: hfs_config serve',
+				remedy: 'Create one with: hfs_config serve',
 			});
 		}
 		return this.#o.volfile(set);
 	}
 
-	/** While the server set changes, the mount in use is cut off; on an idle node of a large cluster until somebody needs it. */
+	/**
+	 * Waits for a change of the server set, which fences the current mount. An idle node of a large cluster stays fenced
+	 * until it is used.
+	 */
 	async #afterChange({progress}: ControlContext): Promise<void> {
 		if (this.#o.node.switching.why !== undefined) await this.#atRest(progress);
 	}
 
-	/** A local directory is there at once. */
+	/** Waits until the control loop is stable. A local directory needs only one tick. */
 	async #atRest(progress: ControlContext['progress']): Promise<Decision> {
 		const {backend, changes, loop} = this.#o;
 		return backend === 'local' ? loop.turnNow() : changes.atRest(progress);

@@ -1,16 +1,18 @@
-/** The requests of `hfs_config` to the hekafsd of its node, over the Unix socket: operations, arguments and answers. */
+/**
+ * The control protocol between hfs_config and the local hekafsd: operations, request parsers and response messages.
+ */
 import path from 'node:path';
 import {HekafsError} from '../errors.ts';
 import {type NodeUuid, parseNodeUuid} from '../membership/ids.ts';
 
 interface Owned {
-	/** Relative to the root of the config filesystem, `/` between names, UTF-8. */
+	/** Relative to the root of the config filesystem, in UTF-8. */
 	readonly path: string;
 	readonly uid: number;
 	readonly gid: number;
 }
 
-/** An entry of the tree that `hfs_config init --from DIR` sends to hekafsd; each directory comes before its content. */
+/** An entry of the tree that `hfs_config init --from DIR` sends. A directory precedes its entries. */
 export type InitEntry =
 	| (Owned & {readonly kind: 'dir'; readonly mode: number})
 	| (Owned & {readonly kind: 'file'; readonly mode: number; readonly content: Buffer})
@@ -20,13 +22,15 @@ export type InitEntry =
 const isReserved = (name: string): boolean =>
 	name === '.hekafs' || name === '.meta' || name.startsWith('.glusterfs');
 
-/** Limits of a tree: a configuration, not a data store. */
+/** Limits of an initial tree, sized for configuration rather than bulk data. */
 export const INIT_LIMITS = {entries: 10_000, bytes: 16 * 1024 * 1024, depth: 32} as const;
 
-/** Room for the contents in base64 and for 400 characters of names and modes per entry. */
+/** Allows for base64 contents plus 400 characters of metadata per entry. */
 export const INIT_MAX_BODY_BYTES = Math.ceil(INIT_LIMITS.bytes / 3) * 4 + INIT_LIMITS.entries * 400;
 
-/** Whether a path is relative, has no `.`, `..`, empty or over-long names, and does not begin with a reserved name. */
+/**
+ * Whether a path is relative, has no `.`, `..`, empty or overlong component, and does not start with a reserved name.
+ */
 export const isInitPath = (path: string): boolean => {
 	const names = path.split('/');
 	return (
@@ -43,33 +47,34 @@ export const isInitPath = (path: string): boolean => {
 	);
 };
 
-/** The entry as JSON: content becomes base64. */
+/** Converts an entry to its JSON form, with the content in base64. */
 export const encodeInitEntry = (entry: InitEntry): object =>
 	entry.kind === 'file' ? {...entry, content: entry.content.toString('base64')} : entry;
 
+/** The connection to the client of one operation. */
 export interface ControlContext {
-	/** Aborted when the asking program ends. A handler that must not stop half-way ignores it. */
+	/** Aborted when the client disconnects. Handlers that must not be interrupted ignore it. */
 	readonly signal: AbortSignal;
-	/** Reports progress to the asking program. */
+	/** Reports progress to the client. */
 	readonly progress: (text: string, done?: number, total?: number) => void;
-	/** Sends one line of a longer answer. */
+	/** Sends one line of output. */
 	readonly line: (text: string) => void;
 }
 
 /** The result of a successful operation. */
 export interface ControlResult {
-	/** One or more lines for people. */
+	/** A message for the user, of one or more lines. */
 	readonly text: string;
-	/** The state after the operation, if that is what it is about (`verify`, `heal`); it becomes the exit code. */
+	/** The resulting health, for operations such as `verify` and `heal`. It determines the exit code. */
 	readonly health?: 'healthy' | 'degraded' | 'refusing';
 }
 
-/** The daemon's next action, and the reason. */
+/** The actions that the daemon would take next, with their reasons. */
 export interface PlanView {
 	/** One sentence. */
 	readonly summary: string;
 	readonly steps: ReadonlyArray<{
-		/** The step's kind, a stable word. */
+		/** A stable identifier of the kind of step. */
 		readonly name: string;
 		readonly text: string;
 		readonly why: string;
@@ -77,18 +82,18 @@ export interface PlanView {
 }
 
 export interface ServeRequest {
-	/** Whether to found a new filesystem although some members can't be asked. */
+	/** Bootstrap a new filesystem even though some members are unreachable. */
 	readonly found: boolean;
-	/** Whether a config server is to get a new brick. */
+	/** Replace this config server's brick with a new one. */
 	readonly rebuild: boolean;
-	/** Whether to answer only when the change is complete. */
+	/** Respond only when the change is complete. */
 	readonly wait: boolean;
 }
 
 export interface RetireRequest {
 	/** Undefined: this node. */
 	readonly node: NodeUuid | undefined;
-	/** Whether the operator vouches that the machine is off for good. */
+	/** The operator guarantees that the machine is permanently down. */
 	readonly force: boolean;
 }
 
@@ -97,71 +102,97 @@ export interface InitRequest {
 	readonly tree: readonly InitEntry[] | undefined;
 }
 
-/** A selection of the audit trail. */
+/** A filter for the audit trail. */
 export interface LogRequest {
-	/** As the user names it: absolute, or relative to the root of the config filesystem. */
+	/** Absolute, or relative to the root of the config filesystem. */
 	readonly path: string | undefined;
 	readonly node: NodeUuid | undefined;
 	readonly uid: number | undefined;
 	readonly sinceMs: number | undefined;
-	/** How many of the last lines; undefined: all. */
+	/** Return only this many of the last lines; undefined for all. */
 	readonly lines: number | undefined;
-	/** Whether to include the locks of scripts. */
+	/** Include the lock files of the hfs_* scripts. */
 	readonly locks: boolean;
-	/** Whether to go on with new records until the asking program ends. */
+	/** Keep streaming new records until the client disconnects. */
 	readonly follow: boolean;
 }
 
 export interface HistoryRequest {
-	/** As the user names it: absolute, or relative to the root of the config filesystem. */
+	/** Absolute, or relative to the root of the config filesystem. */
 	readonly path: string;
 }
 
 export interface VersionRequest extends HistoryRequest {
-	/** The beginning of the SHA-256 of its content. */
+	/** A prefix of the content's SHA-256, in hex. */
 	readonly version: string;
 }
 
-/** Missing names, in the form of `HistoryRequest`. */
+/** Paths that no longer exist, each as in `HistoryRequest`. */
 export interface GoneRequest {
 	readonly paths: readonly string[];
 }
 
+/** Content for a dry run of the validators. */
+export interface ValidateRequest {
+	/** The path that selects the validators: absolute, or relative to the root of the config filesystem. */
+	readonly path: string;
+	readonly content: Buffer;
+}
+
+/** The size limit for validated files; the overlay enforces the same one. */
+export const VALIDATE_MAX_BYTES = 4 * 1024 * 1024;
+
+/** Allows for the content in base64 plus the path. */
+export const VALIDATE_MAX_BODY_BYTES = Math.ceil(VALIDATE_MAX_BYTES / 3) * 4 + 64 * 1024;
+
 export interface HealRequest {
-	/** The server whose copies stay where versions can't decide; undefined: as `--split-brain` says. */
+	/** The server whose replicas win if version vectors cannot decide; undefined to apply `--split-brain`. */
 	readonly keep: NodeUuid | undefined;
 }
 
-/** A request to the quarantine: list it, send one archive, or remove versions for good. */
+/** Lists the quarantine, reads one archive, or permanently deletes versions. */
 export type QuarantineRequest =
 	| {readonly action: 'list'}
 	| {readonly action: 'read'; readonly id: string}
 	| {readonly action: 'purge'; readonly ids: readonly string[]};
 
-/** The file with the state for the next hekafsd (ADR-0080). Afterwards it is empty, and its time is that of the handover. */
+/**
+ * Returns the path of the handover state for the next hekafsd (ADR-0080). After the handover the file is empty, and
+ * its mtime is the time of the handover.
+ */
 export const leftIn = (run: string): string => path.join(run, 'left.json');
 
+/** The operations of the control socket. A HekafsError reaches the client with its code, message and remedy. */
 export interface ControlOperations {
+	/** Makes this node a config server, or rebuilds its brick. */
 	serve(request: ServeRequest, context: ControlContext): Promise<ControlResult>;
+	/** Removes a config server from the server set. */
 	retire(request: RetireRequest, context: ControlContext): Promise<ControlResult>;
+	/** Fills an empty filesystem with an initial tree. */
 	init(request: InitRequest, context: ControlContext): Promise<ControlResult>;
+	/** Starts self-heal, resolves split brain, and counts pending heals. */
 	heal(request: HealRequest, context: ControlContext): Promise<ControlResult>;
+	/** Reports the health after a fresh probe and heal count. */
 	verify(context: ControlContext): Promise<ControlResult>;
-	/** Each line is a JSON object (docs/INTERFACE.md). */
+	/** Streams the audit trail, one JSON object per line (docs/INTERFACE.md). */
 	log(request: LogRequest, context: ControlContext): Promise<ControlResult>;
-	/** Sends the versions of a file that are still kept, a JSON object per line. */
+	/** Streams the stored versions of a file, one JSON object per line. */
 	history(request: HistoryRequest, context: ControlContext): Promise<ControlResult>;
-	/** One version with its content, as a JSON object. */
+	/** Sends one version with its content, as a JSON object. */
 	version(request: VersionRequest, context: ControlContext): Promise<ControlResult>;
-	/** Sends what has become of missing names, a JSON object for each. */
+	/** Sends what the journal knows about each missing path, one JSON object per line. */
 	gone(request: GoneRequest, context: ControlContext): Promise<ControlResult>;
-	/** Sends JSON objects, one a line: versions or, for an archive, its pieces as `{"piece": BASE64}`. */
+	/** Streams JSON lines: versions, or the chunks of an archive as `{"piece": BASE64}`. */
 	quarantine(request: QuarantineRequest, context: ControlContext): Promise<ControlResult>;
+	/** Runs the matching validators without saving anything, and sends their results as one JSON object (docs/INTERFACE.md). */
+	validate(request: ValidateRequest, context: ControlContext): Promise<ControlResult>;
+	/** Mounts the current server set again and switches over to the new mount. */
 	remount(context: ControlContext): Promise<ControlResult>;
-	/** Ends when the next hekafsd takes the place of this one. */
+	/** Re-executes hekafsd. Resolves when this process hands over. */
 	reload(context: ControlContext): Promise<ControlResult>;
+	/** Describes the next reconcile actions without executing them. */
 	plan(context: {readonly signal: AbortSignal}): Promise<PlanView>;
-	/** The client volfile of the mount in use. */
+	/** Returns the client volfile of the current mount. */
 	volfile(context: {readonly signal: AbortSignal}): Promise<string>;
 }
 
@@ -169,7 +200,7 @@ export interface ControlOperations {
 export interface MemberRow {
 	readonly uuid: NodeUuid;
 	readonly name: string;
-	/** Whether this is the node that answers. */
+	/** True for the responding node. */
 	readonly local: boolean;
 	/** Null for a peer of glusterd that is not a member. */
 	readonly role: 'server' | 'client' | null;
@@ -191,7 +222,7 @@ export interface MemberOperations {
 /** 30 days. */
 export const MAX_TOKEN_TTL_MS = 30 * 86_400_000;
 
-/** One line of the answer to a long operation. An empty line only shows that the daemon is alive. */
+/** One line of the response to a long operation. Empty lines in between are heartbeats. */
 export type ControlMessage =
 	| {readonly type: 'progress'; readonly text: string; readonly done?: number; readonly total?: number}
 	| {readonly type: 'line'; readonly text: string}
@@ -199,7 +230,7 @@ export type ControlMessage =
 	| {readonly type: 'error'; readonly code: string; readonly message: string; readonly remedy?: string};
 
 const usage = (what: string): HekafsError =>
-	new HekafsError('HEKAFS_USAGE', `the request is not valid: ${what}`, {
+	new HekafsError('HEKAFS_USAGE', `invalid request: ${what}`, {
 		remedy: 'Use the hfs_config of the same version as hekafsd.',
 	});
 
@@ -211,25 +242,25 @@ const fieldsOf = (body: unknown): Fields => {
 
 const flag = (fields: Fields, name: string, absent: boolean): boolean => {
 	const value = fields[name] ?? absent;
-	if (typeof value !== 'boolean') throw usage(`${name} is neither true nor false`);
+	if (typeof value !== 'boolean') throw usage(`${name} is not a boolean`);
 	return value;
 };
 
-/** @throws HekafsError HEKAFS_USAGE, as do the other parsers here */
+/** Parses the body of `/v1/serve`. Like all parsers here, it throws HekafsError HEKAFS_USAGE for an invalid body. */
 export const parseServeRequest = (body: unknown): ServeRequest => {
 	const fields = fieldsOf(body);
 	const rebuild = flag(fields, 'rebuild', false);
 	const found = flag(fields, 'found', false);
-	if (rebuild && found) throw usage('either found or rebuild');
+	if (rebuild && found) throw usage('found and rebuild are mutually exclusive');
 	return {found, rebuild, wait: flag(fields, 'wait', true)};
 };
 
+/** Parses the body of `/v1/retire`. */
 export const parseRetireRequest = (body: unknown): RetireRequest => {
 	const fields = fieldsOf(body);
 	return {node: nodeOf(fields, 'node'), force: flag(fields, 'force', false)};
 };
 
-/** The UUID of a node, which may be absent. */
 const nodeOf = (fields: Fields, name: string): NodeUuid | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
@@ -238,22 +269,21 @@ const nodeOf = (fields: Fields, name: string): NodeUuid | undefined => {
 	return uuid;
 };
 
+/** Parses the body of `/v1/heal`. */
 export const parseHealRequest = (body: unknown): HealRequest => ({keep: nodeOf(fieldsOf(body), 'keep')});
 
-/** A number that may be absent. */
 const count = (fields: Fields, name: string): number | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
 	if (typeof value !== 'number' || !Number.isSafeInteger(value) || value < 0)
-		throw usage(`${name} is no number`);
+		throw usage(`${name} is not a non-negative integer`);
 	return value;
 };
 
-/** A text that may be absent. */
 const word = (fields: Fields, name: string): string | undefined => {
 	const value = fields[name];
 	if (value === undefined || value === null) return undefined;
-	if (typeof value !== 'string' || value.includes('\0')) throw usage(`${name} is no text`);
+	if (typeof value !== 'string' || value.includes('\0')) throw usage(`${name} is not a string`);
 	return value;
 };
 
@@ -263,26 +293,31 @@ const required = (fields: Fields, name: string): string => {
 	return value;
 };
 
+/** Parses the body of `/v1/token`. The lifetime must be between 1 ms and 30 days. */
 export const parseTokenRequest = (body: unknown): {readonly ttlMs: number} => {
 	const ttlMs = count(fieldsOf(body), 'ttlMs') ?? 0;
 	if (ttlMs === 0 || ttlMs > MAX_TOKEN_TTL_MS) throw usage('ttlMs is out of range');
 	return {ttlMs};
 };
 
+/** Parses the body of `/v1/join`. */
 export const parseTokenArgument = (body: unknown): {readonly token: string} => ({
 	token: required(fieldsOf(body), 'token'),
 });
 
+/** Parses the body of `/v1/remove`. */
 export const parseRemoveRequest = (body: unknown): {readonly node: NodeUuid} => {
 	const node = nodeOf(fieldsOf(body), 'node');
 	if (node === undefined) throw usage('node is missing');
 	return {node};
 };
 
+/** Parses the body of `/v1/history`. */
 export const parseHistoryRequest = (body: unknown): HistoryRequest => ({
 	path: required(fieldsOf(body), 'path'),
 });
 
+/** Parses the body of `/v1/version`. */
 export const parseVersionRequest = (body: unknown): VersionRequest => {
 	const fields = fieldsOf(body);
 	return {path: required(fields, 'path'), version: required(fields, 'version')};
@@ -291,20 +326,31 @@ export const parseVersionRequest = (body: unknown): VersionRequest => {
 const texts = (fields: Fields, name: string): readonly string[] => {
 	const value = fields[name];
 	if (Array.isArray(value) && value.every(each => typeof each === 'string')) return value;
-	throw usage(`${name} is no list of texts`);
+	throw usage(`${name} is not a list of strings`);
 };
 
+/** Parses the body of `/v1/gone`. */
 export const parseGoneRequest = (body: unknown): GoneRequest => ({paths: texts(fieldsOf(body), 'paths')});
 
+/** Parses the body of `/v1/validate`, whose `content` is base64 and may be empty. */
+export const parseValidateRequest = (body: unknown): ValidateRequest => {
+	const fields = fieldsOf(body);
+	const content = word(fields, 'content');
+	if (content === undefined) throw usage('content is missing');
+	return {path: required(fields, 'path'), content: Buffer.from(content, 'base64')};
+};
+
+/** Parses the body of `/v1/quarantine`. */
 export const parseQuarantineRequest = (body: unknown): QuarantineRequest => {
 	const fields = fieldsOf(body);
 	const {action} = fields;
 	if (action === 'list') return {action};
 	if (action === 'read') return {action, id: required(fields, 'id')};
-	if (action !== 'purge') throw usage('an action that this hekafsd does not know');
+	if (action !== 'purge') throw usage('unknown quarantine action');
 	return {action, ids: texts(fields, 'ids')};
 };
 
+/** Parses the body of `/v1/log`. */
 export const parseLogRequest = (body: unknown): LogRequest => {
 	const fields = fieldsOf(body);
 	return {
@@ -324,20 +370,21 @@ const isId = (value: unknown): value is number =>
 const parseInitEntry = (value: unknown): InitEntry => {
 	const fields = fieldsOf(value);
 	const {kind, path, mode, uid, gid, content, target} = fields;
-	if (typeof path !== 'string' || !isInitPath(path)) throw usage(`an entry's path: ${JSON.stringify(path)}`);
-	if (!isId(uid) || !isId(gid)) throw usage(`the owner of ${path}`);
+	if (typeof path !== 'string' || !isInitPath(path)) throw usage(`bad path ${JSON.stringify(path)}`);
+	if (!isId(uid) || !isId(gid)) throw usage(`bad owner for ${path}`);
 	if (kind === 'symlink') {
 		if (typeof target !== 'string' || target === '' || target.includes('\0'))
-			throw usage(`the target of ${path}`);
+			throw usage(`bad link target for ${path}`);
 		return {kind, path, uid, gid, target};
 	}
 	if (typeof mode !== 'number' || !Number.isInteger(mode) || mode < 0 || mode > 0o7777)
-		throw usage(`the mode of ${path}`);
+		throw usage(`bad mode for ${path}`);
 	if (kind === 'dir') return {kind, path, mode, uid, gid};
-	if (kind !== 'file' || typeof content !== 'string') throw usage(`the kind or content of ${path}`);
+	if (kind !== 'file' || typeof content !== 'string') throw usage(`bad kind or content for ${path}`);
 	return {kind, path, mode, uid, gid, content: Buffer.from(content, 'base64')};
 };
 
+/** Parses the body of `/v1/init`. Paths must be unique, and each must follow its directory. */
 export const parseInitRequest = (body: unknown): InitRequest => {
 	const {tree} = fieldsOf(body);
 	if (tree === undefined || tree === null) return {tree: undefined};
@@ -346,7 +393,7 @@ export const parseInitRequest = (body: unknown): InitRequest => {
 	const directories = new Set(['']);
 	const seen = new Set<string>();
 	for (const {path, kind} of entries) {
-		if (seen.has(path)) throw usage(`${path} stands twice`);
+		if (seen.has(path)) throw usage(`duplicate path ${path}`);
 		if (!directories.has(path.slice(0, Math.max(0, path.lastIndexOf('/')))))
 			throw usage(`${path} comes before its directory`);
 		seen.add(path);

@@ -100,9 +100,9 @@ const interleaveUsers = (locks: readonly LocalLock[]): LocalLock[] => {
 };
 
 /**
- * Builds this node's reply. If the locks do not fit into a peer reply, waiters are omitted first, and then the locks of the users who
- * have the most.
- * @param below Only locks at or below this path, which is relative to the root; empty for all.
+ * Builds this node's reply. If the locks do not fit into a peer reply, waiters are omitted first, and then the locks
+ * of the users who have the most.
+ * @param prefix Only locks at or below this path, which is relative to the root; empty for all.
  */
 export const describeLocks = async (
 	all: readonly LocalLock[],

@@ -1,4 +1,7 @@
-/** The figures of this node for Prometheus: a table with name, type, meaning and source of each. docs/INTERFACE.md has the same table. */
+/**
+ * This node's Prometheus metrics: the name, type, help text and source of each. docs/INTERFACE.md lists the same
+ * metrics.
+ */
 import {collectDefaultMetrics, type Gauge, Registry} from 'prom-client';
 import {BOUNDS_MS, RESULTS, type Tallied} from '../fuse/stats.ts';
 import {OPCODE, OPCODE_LIMIT, type OpcodeName} from '../fuse/wire/abi.ts';
@@ -7,7 +10,7 @@ import {type JournalFigures} from '../journal/journal.ts';
 import {REASON_CODES, type ReasonCode} from '../membership/reason.ts';
 import {type StatusReport} from '../membership/report.ts';
 
-/** Kinds of file operations, as figures tell them apart: coarser than the kernel's requests. */
+/** Values of the `kind` label. Each groups several FUSE opcodes. */
 const KINDS = [
 	'lookup',
 	'attributes',
@@ -26,7 +29,7 @@ const KINDS = [
 ] as const;
 type OperationKind = (typeof KINDS)[number];
 
-/** An opcode without a kind does not compile. */
+/** The type check fails if an opcode is missing. */
 const KIND_OF = {
 	LOOKUP: 'lookup',
 	FORGET: 'other',
@@ -88,7 +91,7 @@ interface KindFigures {
 	readonly kind: OperationKind;
 	/** In the order of RESULTS. */
 	readonly results: readonly number[];
-	/** In the order of BOUNDS_MS, the longer ones last; not cumulated. */
+	/** Counts per bucket of BOUNDS_MS, plus one for longer durations; not cumulative. */
 	readonly durations: readonly number[];
 	readonly durationsMs: number;
 }
@@ -96,7 +99,7 @@ interface KindFigures {
 const added = (rows: ReadonlyArray<readonly number[]>, length: number): number[] =>
 	Array.from({length}, (_, i) => rows.reduce((sum, row) => sum + row[i]!, 0));
 
-/** The operations by kind, in the order of KINDS; each kind has an entry. */
+/** Sums the per-opcode statistics by kind. Returns one entry for each of KINDS, in that order. */
 const byKind = (tallied: readonly Tallied[]): readonly KindFigures[] =>
 	KINDS.map(kind => {
 		const rows = tallied.filter(({opcode}) => BY_OPCODE[opcode] === kind);
@@ -114,11 +117,11 @@ const byKind = (tallied: readonly Tallied[]): readonly KindFigures[] =>
 		};
 	});
 
-/** How many of all requests were answered with EROFS. */
+/** Counts the requests that failed with EROFS. */
 export const refusedOf = (tallied: readonly Tallied[]): number =>
 	tallied.reduce((sum, {results}) => sum + results[RESULTS.indexOf('refused')]!, 0);
 
-/** `other`: the filesystem below answered EROFS while the gate was open. */
+/** `other`: the backing filesystem returned EROFS while the gate was open. */
 type RefusalReason = ReasonCode | 'other';
 
 type InForce = Pick<Decision, 'gate' | 'reasons'>;
@@ -127,8 +130,8 @@ const firstReason = ({gate, reasons}: InForce): ReasonCode | undefined =>
 	gate === 'open' ? undefined : reasons[0]?.code;
 
 /**
- * Counts refusals by the first reason at that time. The workers know only that the gate is closed, the loop knows why. So at each turn, new
- * refusals are attributed to the decision in force.
+ * Counts refused operations by reason. Workers only know that the gate is closed, so new refusals are attributed to
+ * the first reason of the control loop's current decision.
  */
 export class Refusals {
 	readonly #counts = new Map<RefusalReason, number>();
@@ -136,11 +139,12 @@ export class Refusals {
 	#before: InForce = {gate: 'refusing', reasons: []};
 
 	/**
-	 * @param total all refusals since the start
-	 * @param decision in force from now on
+	 * Attributes the refusals since the last call.
+	 * @param total Number of refusals since startup.
+	 * @param decision The decision that applies from now on.
 	 */
 	note(total: number, decision: InForce): void {
-		// A gate that has just closed refuses operations before the loop's turn is over.
+		// A gate that has just closed refuses operations before the loop's tick ends.
 		const reason = firstReason(this.#before) ?? firstReason(decision) ?? 'other';
 		this.#counts.set(reason, (this.#counts.get(reason) ?? 0) + total - this.#seen);
 		this.#seen = total;
@@ -152,7 +156,7 @@ export class Refusals {
 	}
 }
 
-/** Of the overlay; all 0 while it is not mounted. */
+/** Statistics of the overlay; all 0 while it is not mounted. */
 export interface RequestFigures {
 	readonly workers: number;
 	readonly inFlight: number;
@@ -165,7 +169,7 @@ export interface RequestFigures {
 	readonly switches: number;
 }
 
-/** The state of this node at one moment. */
+/** The inputs of all metrics, taken at one moment. */
 export interface Moment {
 	readonly report: StatusReport;
 	readonly fuse: RequestFigures;
@@ -177,10 +181,11 @@ export interface Moment {
 interface Sample {
 	readonly value: number;
 	readonly labels: Readonly<Record<string, string | number>>;
-	/** With the suffix that parts of a histogram have. */
+	/** The full name of a histogram series, including its suffix. */
 	readonly metricName?: string;
 }
 
+/** The definition of one metric. */
 export interface Figure {
 	readonly name: string;
 	readonly type: 'gauge' | 'counter' | 'histogram';
@@ -202,7 +207,7 @@ const counter = (name: string, help: string, samples: Figure['samples']): Figure
 	type: 'counter',
 });
 
-/** A sample for each word: 1 if it applies now, else 0. */
+/** Builds one sample per state: 1 if the state applies, otherwise 0. */
 const states = (
 	label: string,
 	words: readonly string[],
@@ -230,27 +235,27 @@ const OF_THE_CLUSTER: readonly Figure[] = [
 	gauge('hekafs_build_info', 'Always 1; the label is the version of hekafsd', m => [
 		{value: 1, labels: {version: m.report.version}},
 	]),
-	gauge('hekafs_healthy', 'Whether writes are admitted, all servers are up and nothing is pending', m =>
+	gauge('hekafs_healthy', 'Whether writes are allowed, all servers are up and no heals are pending', m =>
 		one(Number(m.report.health === 'healthy')),
 	),
-	gauge('hekafs_health', 'Which health this node has: 1 for the one that holds', m =>
+	gauge('hekafs_health', 'Health of this node: 1 for the current state', m =>
 		states('health', ['healthy', 'degraded', 'refusing'], word => word === m.report.health),
 	),
-	gauge('hekafs_verdict', 'Mounted servers against the markers: 1 for the verdict that holds', m =>
-		states('verdict', ['agreed', 'disagreed', 'unknown'], word => word === m.report.verdict),
+	gauge(
+		'hekafs_verdict',
+		'Whether the mounted server set matches the markers: 1 for the current verdict',
+		m => states('verdict', ['agreed', 'disagreed', 'unknown'], word => word === m.report.verdict),
 	),
-	gauge('hekafs_gate_open', 'Whether writes are admitted (1) or not (0)', m =>
+	gauge('hekafs_gate_open', 'Whether writes are allowed (1) or not (0)', m =>
 		one(Number(m.report.gate.state === 'open')),
 	),
-	gauge('hekafs_gate_state', 'State of the gate: 1 for the one that holds', m =>
+	gauge('hekafs_gate_state', 'State of the gate: 1 for the current state', m =>
 		states('state', ['open', 'switching', 'refusing'], word => word === m.report.gate.state),
 	),
-	gauge('hekafs_reason', 'Reasons for not being healthy: 1 for those that hold', m =>
+	gauge('hekafs_reason', 'Reasons why the node is not healthy: 1 for each active reason', m =>
 		states('code', REASON_CODES, word => m.report.reasons.some(reason => reason.code === word)),
 	),
-	gauge('hekafs_epoch', 'Number of the server set, 0 while there is none', m =>
-		one(m.report.set?.epoch ?? 0),
-	),
+	gauge('hekafs_epoch', 'Epoch of the server set, 0 if there is none', m => one(m.report.set?.epoch ?? 0)),
 	gauge('hekafs_servers', 'Config servers in the set', m => one(m.report.servers.length)),
 	gauge('hekafs_servers_up', 'Config servers whose bricks this node is connected to', m =>
 		one(m.report.servers.filter(server => server.up).length),
@@ -264,48 +269,44 @@ const OF_THE_CLUSTER: readonly Figure[] = [
 	),
 	gauge(
 		'hekafs_brick_running',
-		'Whether the brick of this node runs; absent when it is no config server',
+		'Whether the local brick is running; absent if this node is not a config server',
 		m => perhaps(m.report.brick === null ? null : Number(m.report.brick.running)),
 	),
-	gauge('hekafs_heals_pending', 'Entries that wait for a heal, -1 when unknown', m =>
+	gauge('hekafs_heals_pending', 'Entries waiting to be healed, -1 if unknown', m =>
 		one(m.report.heals?.pending ?? -1),
 	),
-	gauge('hekafs_split_brain', 'Entries in split brain, -1 when unknown', m =>
+	gauge('hekafs_split_brain', 'Entries in split brain, -1 if unknown', m =>
 		one(m.report.heals?.splitBrain ?? -1),
 	),
-	gauge('hekafs_generation', 'Number of the private mount in use, 0 when there is none', m =>
+	gauge('hekafs_generation', 'Generation of the current private mount, 0 if there is none', m =>
 		one(m.report.gate.generation),
 	),
-	counter('hekafs_generation_switches_total', 'How often a private mount came into use', m =>
-		one(m.fuse.switches),
-	),
+	counter('hekafs_generation_switches_total', 'Switches to a new private mount', m => one(m.fuse.switches)),
 ];
 
 const OF_THE_COPY: readonly Figure[] = [
-	gauge('hekafs_mirror_serving', "Whether reads come from this node's copy", m =>
+	gauge('hekafs_mirror_serving', 'Whether reads are served from the local mirror', m =>
 		one(Number(m.report.copy?.serving === true)),
 	),
-	gauge('hekafs_mirror_age_seconds', 'Age of the copy; absent while there is none', m =>
+	gauge('hekafs_mirror_age_seconds', 'Age of the mirror; absent if there is none', m =>
 		perhaps(m.report.copy?.ageSeconds),
 	),
-	gauge('hekafs_mirror_files', 'Files in the copy', m => one(m.report.copy?.files ?? 0)),
-	gauge('hekafs_mirror_bytes', 'Bytes of content in the copy', m => one(m.report.copy?.bytes ?? 0)),
-	gauge('hekafs_mirror_unreadable', 'Files that the last look could not read', m =>
+	gauge('hekafs_mirror_files', 'Files in the mirror', m => one(m.report.copy?.files ?? 0)),
+	gauge('hekafs_mirror_bytes', 'Bytes of content in the mirror', m => one(m.report.copy?.bytes ?? 0)),
+	gauge('hekafs_mirror_unreadable', 'Files that the last mirror scan could not read', m =>
 		one(m.report.copy?.unreadable ?? 0),
 	),
-	gauge('hekafs_journal_counter', 'Number of the last change of a node that is known here', m =>
+	gauge('hekafs_journal_counter', 'Highest known journal counter of each node', m =>
 		[...m.journal.counters].map(([node, value]) => ({value, labels: {node}})),
 	),
-	gauge('hekafs_journal_waiting', 'Records of this node that are not written yet', m =>
-		one(m.journal.waiting),
-	),
-	counter('hekafs_journal_dropped_total', 'Records that found no room and are lost', m =>
+	gauge('hekafs_journal_waiting', 'Local journal records not yet written', m => one(m.journal.waiting)),
+	counter('hekafs_journal_dropped_total', 'Journal records dropped because the buffer was full', m =>
 		one(m.journal.dropped),
 	),
 ];
 
 const OF_PLUGINS: readonly Figure[] = [
-	counter('hekafs_validations_total', 'Contents that a validator has looked at, by what came of it', m =>
+	counter('hekafs_validations_total', 'Validations by validator and result', m =>
 		(m.report.plugins?.validators ?? []).flatMap(({name: validator, accepted, refused, failed}) =>
 			Object.entries({accepted, refused, failed}).map(([result, value]) => ({
 				value,
@@ -313,30 +314,30 @@ const OF_PLUGINS: readonly Figure[] = [
 			})),
 		),
 	),
-	gauge('hekafs_validator_failing', 'Whether a validator came to no answer the last time', m =>
+	gauge('hekafs_validator_failing', 'Whether the last run of a validator returned no result', m =>
 		(m.report.plugins?.validators ?? []).map(({name: validator, failing}) => ({
 			value: Number(failing),
 			labels: {validator},
 		})),
 	),
-	counter('hekafs_hook_runs_total', 'Runs of hooks since hekafsd started, by how they ended', m =>
+	counter('hekafs_hook_runs_total', 'Hook runs since hekafsd started, by result', m =>
 		(m.report.plugins?.hooks ?? []).flatMap(({name: hook, succeeded, failed}) =>
 			Object.entries({succeeded, failed}).map(([result, value]) => ({value, labels: {hook, result}})),
 		),
 	),
-	gauge('hekafs_hook_failing', 'Whether a hook has failed again and again and is not tried any more', m =>
+	gauge('hekafs_hook_failing', 'Whether a hook has used up its retries', m =>
 		(m.report.plugins?.hooks ?? []).map(({name: hook, state}) => ({
 			value: Number(state === 'failing'),
 			labels: {hook},
 		})),
 	),
-	gauge('hekafs_plugin_problems', 'Files in the folder of plugins that can not be used', m =>
+	gauge('hekafs_plugin_problems', 'Files in the plugin folder that cannot be loaded', m =>
 		one(m.report.plugins?.problems.length ?? 0),
 	),
 ];
 
 const OF_THE_OVERLAY: readonly Figure[] = [
-	counter('hekafs_operations_total', 'File operations that were answered, by kind and result', m =>
+	counter('hekafs_operations_total', 'Completed file operations by kind and result', m =>
 		byKind(m.tallied).flatMap(({kind, results}) =>
 			results.map((value, i) => ({value, labels: {kind, result: RESULTS[i]!}})),
 		),
@@ -344,10 +345,10 @@ const OF_THE_OVERLAY: readonly Figure[] = [
 	{
 		name: NAME_OF_DURATIONS,
 		type: 'histogram',
-		help: 'How long file operations ran that are not answered from memory, by kind',
+		help: 'Duration of file operations that are not served from memory, by kind',
 		samples: m => byKind(m.tallied).flatMap(histogram),
 	},
-	counter('hekafs_refusals_total', 'Operations refused with EROFS, by the reason that stood first', m =>
+	counter('hekafs_refusals_total', 'Operations refused with EROFS, by primary reason', m =>
 		[...REASON_CODES, 'other' as const].map(reason => ({
 			value: m.refusals.get(reason) ?? 0,
 			labels: {reason},
@@ -355,25 +356,23 @@ const OF_THE_OVERLAY: readonly Figure[] = [
 	),
 	counter(
 		'hekafs_deadline_answers_total',
-		'Operations answered with ETIMEDOUT because they took too long',
+		'Operations that missed their deadline and failed with ETIMEDOUT',
 		m => one(m.fuse.overdueAnswered),
 	),
-	counter('hekafs_fuse_requests_total', "The kernel's requests, those without an answer included", m =>
+	counter('hekafs_fuse_requests_total', 'FUSE requests received, including those that need no reply', m =>
 		one(m.fuse.requests),
 	),
-	counter('hekafs_fuse_requests_rejected_total', 'Requests that found the queue full', m =>
+	counter('hekafs_fuse_requests_rejected_total', 'Requests rejected because the queue was full', m =>
 		one(m.fuse.refused),
 	),
-	gauge('hekafs_fuse_requests', 'As hekafs_fuse_requests_total', m => one(m.fuse.requests)),
-	gauge('hekafs_fuse_requests_overdue', 'As hekafs_deadline_answers_total', m => one(m.fuse.overdueAnswered)),
-	gauge('hekafs_fuse_requests_in_flight', 'Requests being carried out', m => one(m.fuse.inFlight)),
-	gauge('hekafs_fuse_requests_queued', 'Requests that wait for a thread', m => one(m.fuse.queued)),
+	gauge('hekafs_fuse_requests_in_flight', 'Requests in progress', m => one(m.fuse.inFlight)),
+	gauge('hekafs_fuse_requests_queued', 'Requests waiting for a worker thread', m => one(m.fuse.queued)),
 	gauge('hekafs_fuse_workers', 'Threads that serve the overlay', m => one(m.fuse.workers)),
-	gauge('hekafs_known_files', 'Files that the kernel knows', m => one(m.fuse.nodes)),
+	gauge('hekafs_known_files', 'Inodes referenced by the kernel', m => one(m.fuse.nodes)),
 	gauge('hekafs_open_handles', 'Open files and directories, locks included', m => one(m.fuse.handles)),
 ];
 
-/** In the order of docs/INTERFACE.md. */
+/** All metrics, in the order of docs/INTERFACE.md. */
 export const FIGURES: readonly Figure[] = [
 	...OF_THE_CLUSTER,
 	...OF_THE_COPY,
@@ -383,20 +382,23 @@ export const FIGURES: readonly Figure[] = [
 
 const DAY_MS = 86_400_000;
 
-/** The daemon's figures as Prometheus text. */
+/** Renders the daemon's metrics as Prometheus text. */
 export class Metrics {
 	readonly #ofNode: Registry;
 	readonly #ofOverlay: Registry;
 	#moment: Moment | undefined;
-	/** Most lines are the overlay's, and stay the same at rest. To write them took a fifth of an idle node's processor time. */
+	/**
+	 * Cached, because most lines belong to the overlay and do not change while it is idle. Rendering them took a fifth
+	 * of an idle node's CPU time.
+	 */
 	#overlay: {readonly source: string; readonly text: Promise<string>} | undefined;
 
-	/** Watches the process from now on: CPU, memory, event loop, garbage collection. */
+	/** Starts collecting the process metrics: CPU, memory, event loop and garbage collection. */
 	constructor() {
 		this.#ofNode = this.#registryOf(FIGURES.filter(figure => !OF_THE_OVERLAY.includes(figure)));
 		this.#ofOverlay = this.#registryOf(OF_THE_OVERLAY);
-		// The statistics of the lag need a timer that wakes the process a hundred times a second: its period counts as lag. It can't be
-		// turned off, only made rare. `nodejs_eventloop_lag_seconds` is measured without it.
+		// The lag statistics use a timer that wakes the process 100 times a second, and its period counts as lag. The
+		// timer cannot be disabled, only slowed down. `nodejs_eventloop_lag_seconds` does not depend on it.
 		collectDefaultMetrics({register: this.#ofNode, eventLoopMonitoringPrecision: DAY_MS});
 		for (const statistic of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
 			this.#ofNode.removeSingleMetric(`nodejs_eventloop_lag_${statistic}_seconds`);
@@ -405,7 +407,8 @@ export class Metrics {
 	#registryOf(figures: readonly Figure[]): Registry {
 		const registry = new Registry();
 		for (const {name, type, help, samples} of figures) {
-			// The registry asks its metrics for nothing but this. Its own classes keep values; ours are kept elsewhere.
+			// The registry only needs `name` and `get`. prom-client's metric classes store values, whereas ours are computed
+			// on demand.
 			const metric = {
 				name,
 				get: () => ({name, type, help, values: this.#moment === undefined ? [] : samples(this.#moment)}),
@@ -415,7 +418,7 @@ export class Metrics {
 		return registry;
 	}
 
-	/** @returns text in the Prometheus exposition format, version 0.0.4 */
+	/** @returns Text in the Prometheus exposition format, version 0.0.4. */
 	async text(moment: Moment): Promise<string> {
 		this.#moment = moment;
 		const source = JSON.stringify([moment.fuse, moment.tallied, [...moment.refusals]]);

@@ -12,17 +12,20 @@ import {type Fingerprint, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
 import {errorFromBody} from './answers.ts';
 import {parseAnswer, parseBlames, PEER_PATHS, type PeerReply} from './peer-requests.ts';
 
-/** Longer than a brick's stop and start, or a mount and its verification, takes on a loaded machine. */
+/** Longer than a brick restart, or a mount and its verification, takes on a loaded machine. */
 const REQUEST_TIMEOUT_MS = 40_000;
 
-/** For this long hekafsd may not listen while another one takes its place (ADR-0080). The nodes that are asked here have just answered. */
+/**
+ * How long a reloading hekafsd may refuse connections (ADR-0080). Retrying is reasonable because these peers have just
+ * responded.
+ */
 const RENEWAL_MS = 3000;
 const AGAIN_MS = 100;
 
-/** Votes wait for a state file and for a brick to end; a server that hangs must not hold the others up. */
+/** A vote waits for a state file write and for a brick to exit. A hung server must not delay the others. */
 const VOTE_TIMEOUT_MS = 8000;
 
-/** A server that asks all nodes may have to wait for the end of one round of questions, and then for a node that hangs. */
+/** A server that polls all nodes may have to wait for the current round to end, and then for a hung node. */
 const FOR_ALL_TIMEOUT_MS = 2.5 * VOTE_TIMEOUT_MS;
 
 const PATHS = {
@@ -34,7 +37,7 @@ const PATHS = {
 
 export interface PeerClientOptions {
 	readonly credentials: Credentials;
-	/** Where a node may be reached, best first. */
+	/** Returns a node's addresses in order of preference. */
 	readonly addressesOf: (peer: NodeUuid) => readonly string[];
 	/** The port of hekafsd on all nodes. */
 	readonly port: number;
@@ -45,8 +48,8 @@ export type KeyCheck = (fingerprint: Fingerprint, where: string) => HekafsError 
 
 /**
  * Each method tries the node's addresses in order; `timeoutMs` applies to each of them.
- * @throws HekafsError HEKAFS_PEER_UNREACHABLE (no connection, no answer in time, or another machine at the address), HEKAFS_PEER_INVALID
- *   (a malformed answer), or the peer's own error with its code.
+ * @throws HekafsError HEKAFS_PEER_UNREACHABLE (no connection, a timeout, or another machine at the address),
+ *   HEKAFS_PEER_INVALID (a malformed response), or the peer's own error with its code.
  */
 export class PeerClient {
 	readonly #o: PeerClientOptions;
@@ -55,7 +58,11 @@ export class PeerClient {
 		this.#o = options;
 	}
 
-	/** POSTs `body` as JSON to a member. @param path One of PEER_PATHS. @returns The JSON object of the answer. */
+	/**
+	 * POSTs `body` as JSON to a member.
+	 * @param path One of PEER_PATHS.
+	 * @returns The JSON object of the response.
+	 */
 	async send(peer: NodeUuid, path: string, body: object, timeoutMs: number): Promise<PeerReply> {
 		return this.sendPinned(peer, this.#listedFor(peer), path, body, timeoutMs);
 	}
@@ -108,7 +115,7 @@ export class PeerClient {
 	): Promise<T> {
 		const {credentials, addressesOf, port} = this.#o;
 		let last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `no address of node ${peer} is known`, {
-			remedy: 'See with: gluster pool list',
+			remedy: 'Check the peer list with: gluster pool list',
 		});
 		for (const address of addressesOf(peer)) {
 			const where = hostPort(address, port);
@@ -121,10 +128,10 @@ export class PeerClient {
 			} catch (error) {
 				if (error instanceof HekafsError) throw error;
 				if (error instanceof TooLargeError)
-					throw new HekafsError('HEKAFS_PEER_INVALID', `${where} answered too much`, {cause: error});
+					throw new HekafsError('HEKAFS_PEER_INVALID', `${where} sent an oversized response`, {cause: error});
 				const problem = late.aborted
-					? `did not answer within ${Math.round(timeoutMs)} ms`
-					: 'can not be reached';
+					? `did not respond within ${Math.round(timeoutMs)} ms`
+					: 'is unreachable';
 				last = new HekafsError('HEKAFS_PEER_UNREACHABLE', `${where} ${problem}`, {
 					...(late.aborted ? {} : {cause: error}),
 					remedy: `Check that hekafsd 0.3 or later runs there and that port ${port}/tcp is open between the nodes.`,
@@ -135,7 +142,10 @@ export class PeerClient {
 	}
 }
 
-/** The requests of a change of the server set. @param self the node that sends them */
+/**
+ * Builds the port through which a reconfiguration sends its requests.
+ * @param self The sending node.
+ */
 export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): PeerPort => {
 	const reason = `node ${self} changes the server set`;
 	return {
@@ -158,7 +168,7 @@ export const peerPort = (client: Pick<PeerClient, 'send'>, self: NodeUuid): Peer
 	};
 };
 
-/** Repeats a request while the node refuses connections, as it does for a moment when its hekafsd is replaced. */
+/** Retries a request while the peer refuses connections, as it does briefly during a reload. */
 const untilListening = async (post: () => Promise<PeerReply>): Promise<PeerReply> => {
 	const untilMs = performance.now() + RENEWAL_MS;
 	for (;;) {
@@ -173,18 +183,19 @@ const untilListening = async (post: () => Promise<PeerReply>): Promise<PeerReply
 
 const parseReply = (answer: HttpResponse, peer: string): PeerReply => {
 	const invalid = (problem: string): HekafsError =>
-		new HekafsError('HEKAFS_PEER_INVALID', `${peer} answered ${problem}`, {
-			remedy: `Check that a hekafsd of the same version listens there, and its --listen and --peer-port.`,
+		new HekafsError('HEKAFS_PEER_INVALID', `${peer} responded with ${problem}`, {
+			remedy: 'Check that the same version of hekafsd listens there, and check its --listen and --peer-port.',
 		});
 	let value: unknown;
 	try {
 		value = JSON.parse(answer.body.toString('utf8'));
 	} catch {
-		throw invalid(`status ${answer.status} with something that is not JSON`);
+		throw invalid(`status ${answer.status} and a body that is not JSON`);
 	}
 	if (answer.status !== 200)
-		throw errorFromBody(value, `${peer}: `) ?? invalid(`with HTTP status ${answer.status}`);
-	if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalid('without an object');
+		throw errorFromBody(value, `${peer}: `) ?? invalid(`HTTP status ${answer.status}`);
+	if (typeof value !== 'object' || value === null || Array.isArray(value))
+		throw invalid('JSON that is not an object');
 	return value as PeerReply;
 };
 

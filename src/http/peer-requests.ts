@@ -1,4 +1,4 @@
-/** The requests between nodes: their kinds, their bodies, and the interface that carries them out. */
+/** The peer protocol: request paths, body schemas, and the interfaces of the handlers. */
 import * as z from 'zod';
 import {HekafsError} from '../errors.ts';
 import {type ChangeRequest, type Question} from '../heal/ports.ts';
@@ -28,13 +28,13 @@ import {type Answer} from '../membership/vote.ts';
 export interface PeerRequestBody {
 	/** The server set that the request is about. */
 	readonly set: ServerSet;
-	/** The reason, in one line for logs and for `reason`. */
+	/** One line for logs and for `.hekafs/reason`. */
 	readonly reason: string;
-	/** The node that asks, as its key identifies it. */
+	/** The sender, authenticated by its key. */
 	readonly from?: NodeUuid | undefined;
-	/** With `locks`: the answer is to hold for all nodes. */
+	/** For `locks`: the reply must cover all nodes. */
 	readonly forAll?: boolean | undefined;
-	/** With `announce`: an idle node may defer following for that long. */
+	/** For `announce`: how long an idle node may defer switching over. */
 	readonly turnMs?: number | undefined;
 }
 
@@ -44,31 +44,35 @@ export interface Blames {
 	readonly entries: number;
 }
 
-/** The JSON object of an answer; the asking node knows its fields. */
+/** The JSON object of a reply. The caller validates its fields. */
 export type PeerReply = Readonly<Record<string, unknown>>;
 
-/** Carries out the requests of other nodes. A HekafsError reaches the asking node with code, message and remedy. */
+/** Handles the requests of other nodes. A HekafsError reaches the sender with its code, message and remedy. */
 export interface PeerRequests {
-	/** The set will be changed soon: make the preparations that disturb no user. */
+	/** Prepares for an upcoming change of the server set, without disturbing users. */
 	announce(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
-	/** The set is about to change: set the gate to `switching`, and drain. */
+	/** Sets the gate to `switching` and drains writes, immediately before a change. */
 	switching(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
-	/** A question to a server of the old set about a change. It answers after the vote is on its disk, and the request is carried out. */
+	/**
+	 * Executes one step of a change on a server of the old set. Replies after the vote is persisted and the step is
+	 * done.
+	 */
 	change(request: ChangeRequest, context: {readonly signal: AbortSignal}): Promise<Answer | Blames>;
-	/** Mount this set and switch to it. */
+	/** Mounts the given set and switches over to it. */
 	adopt(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
 	/**
-	 * Take this node's locks again on all bricks. An error while a brick does not know them, or while its own brick has half-made changes.
+	 * Reclaims this node's locks on all bricks. Fails while a brick lacks them, or while the local brick has incomplete
+	 * transactions.
 	 */
 	locks(request: PeerRequestBody, context: {readonly signal: AbortSignal}): Promise<PeerReply>;
-	/** Try to connect to ports of the node that asks, and of no other; changes nothing. */
+	/** Tests connections to ports of the sender, and of no other host. Has no side effects. */
 	reach(request: ReachRequest, context: {readonly signal: AbortSignal}): Promise<ReachAnswer>;
 }
 
 export interface JoinRequest {
 	readonly token: string;
 	readonly node: NodeUuid;
-	/** Its host name. */
+	/** The joining node's host name. */
 	readonly name: string;
 }
 
@@ -81,7 +85,10 @@ export interface JoinReply {
 export interface TrustRequests {
 	/** Merges signed records, and returns those that the client's key may read. */
 	keyring(request: SyncRequest, client: Fingerprint): SyncReply;
-	/** @param certificate The client's, DER in base64. */
+	/**
+	 * Verifies the token and adds the client's key to the keyring. @param certificate The client's certificate, DER in
+	 * base64.
+	 */
 	admit(request: JoinRequest, certificate: string): Promise<JoinReply>;
 	/** The peers that this node's glusterd lists now. */
 	pool(): Promise<readonly NodeUuid[]>;
@@ -91,7 +98,7 @@ export interface TrustRequests {
 	connections(port: number): readonly string[];
 }
 
-/** Bodies of other nodes: a server set of 16 servers has some kilobytes. */
+/** Limit for peer requests. A set of 16 servers takes a few kilobytes. */
 export const PEER_MAX_BODY_BYTES = 64 * 1024;
 
 /** Path of each request. */
@@ -112,7 +119,7 @@ export const PEER_PATHS = {
 
 const MAX_REASON_CHARS = 500;
 
-// Control characters of a foreign text must not reach logs or terminals.
+// Control characters from a peer must not reach logs or terminals.
 const reasonSchema = z.string().transform(text => cleanText(text, MAX_REASON_CHARS));
 const requestSchema: z.ZodType<PeerRequestBody> = z.object({
 	set: serverSetSchema,
@@ -150,31 +157,34 @@ const answerSchema: z.ZodType<Answer> = z.discriminatedUnion('kind', [
 const parse = <T>(body: Uint8Array, schema: z.ZodType<T>, maxBytes = PEER_MAX_BODY_BYTES): T => {
 	const decoded = decodeJson(body, schema, maxBytes);
 	if (decoded.ok) return decoded.value;
-	throw new HekafsError('HEKAFS_PEER_INVALID', `the request's body is not valid: ${decoded.problem}`, {
+	throw new HekafsError('HEKAFS_PEER_INVALID', `invalid request body: ${decoded.problem}`, {
 		remedy: 'Run the same version of HekaFS on all nodes.',
 	});
 };
 
-/** Parses a body. @throws HekafsError HEKAFS_PEER_INVALID that names the wrong field */
+/**
+ * Parses an `announce`, `switching`, `adopt` or `locks` request. Like all parsers here, it throws HekafsError
+ * HEKAFS_PEER_INVALID for an invalid body.
+ */
 export const parsePeerRequest = (body: Uint8Array): PeerRequestBody => parse(body, requestSchema);
 
-/** Parses a question about a change. Throws as above. */
+/** Parses a `change` request. */
 export const parseChangeRequest = (body: Uint8Array): ChangeRequest => parse(body, changeSchema);
 
-/** Parses a question about ports. Throws as above. */
+/** Parses a `reach` request. */
 export const parseReachRequest = (body: Uint8Array): Omit<ReachRequest, 'from'> =>
 	parse(body, reachRequestSchema);
 
-/** Parses a keyring request. Throws as above. */
+/** Parses a `keyring` request. */
 export const parseKeyringRequest = (body: Uint8Array): SyncRequest =>
 	parse(body, syncRequestSchema, MAX_KEYRING_BYTES);
 
 const joinSchema = z.object({token: z.string(), node: nodeUuidSchema, name: addressSchema});
 
-/** Parses a request to join. Throws as above. */
+/** Parses a `join` request. */
 export const parseJoinRequest = (body: Uint8Array): JoinRequest => parse(body, joinSchema);
 
-/** Parses a request for connections. @returns The port. Throws as above. */
+/** Parses a `connections` request. @returns The port. */
 export const parseConnectionsRequest = (body: Uint8Array): number =>
 	parse(body, z.object({port: portSchema})).port;
 
@@ -183,17 +193,17 @@ const blamesSchema: z.ZodType<Blames> = z.object({kind: z.literal('blames'), ent
 const read = <T>(reply: PeerReply, schema: z.ZodType<T>): T => {
 	const result = schema.safeParse(reply);
 	if (result.success) return result.data;
-	throw new HekafsError('HEKAFS_PEER_INVALID', "the other node's answer is not valid", {
+	throw new HekafsError('HEKAFS_PEER_INVALID', 'the peer sent an invalid reply', {
 		remedy: 'Run the same version of HekaFS on all nodes.',
 	});
 };
 
-/** Reads what a server has answered. @throws HekafsError HEKAFS_PEER_INVALID */
+/** Parses a server's reply to a `change` request. */
 export const parseAnswer = (reply: PeerReply): Answer => read(reply, answerSchema);
 
-/** Reads how many entries a server blames others for. Throws as above. */
+/** Parses the reply to a `blames` request. @returns The number of entries for which the server blames others. */
 export const parseBlames = (reply: PeerReply): number => read(reply, blamesSchema).entries;
 
-/** Reads the answer to a request to join. Throws as above. */
+/** Parses the reply to a `join` request. */
 export const parseJoinReply = (reply: PeerReply): JoinReply =>
 	read(reply, z.object({records: keyRecordsSchema}));

@@ -1,4 +1,4 @@
-/** Publishes the loop's decisions: as the status report, as the texts of the sentinels, and as metrics. */
+/** Publishes the control loop's decisions as the status report, the sentinel files and the metrics. */
 import os from 'node:os';
 import {isDeepStrictEqual} from 'node:util';
 import {type Decision} from '../heal/decide.ts';
@@ -29,7 +29,7 @@ interface ReportSource {
 	readonly gateSince: Date;
 }
 
-/** The status report of this node, from what the loop knows. */
+/** Builds this node's status report from the state of the control loop. */
 export const makeReport = ({
 	node,
 	loop,
@@ -43,7 +43,7 @@ export const makeReport = ({
 	gateSince,
 }: ReportSource): StatusReport => {
 	const {decision, heals} = loop;
-	// A set counts once the filesystem records it: neither while it is being founded, nor while it is pending.
+	// A set is reported only once the filesystem records it, so not during bootstrap or while it is pending.
 	const set = node.state === undefined || node.state.founding ? null : node.state.set;
 	const brick = node.state?.brick ?? null;
 	const up =
@@ -86,9 +86,9 @@ export const makeReport = ({
 	};
 };
 
-/** How often the text of `metrics` is renewed; it costs more than all other texts together. */
+/** Refresh interval of `.hekafs/metrics`, which costs more than all other sentinel files together. */
 const METRICS = {everyMs: 10_000};
-/** How often the other texts are renewed while the decision stays the same. */
+/** Refresh interval of the other sentinel files while the decision does not change. */
 const TEXTS = {everyMs: 2000};
 const NO_REQUESTS: RequestFigures = {
 	workers: 0,
@@ -104,6 +104,7 @@ const NO_REQUESTS: RequestFigures = {
 
 const METRICS_KEPT_MS = 1000;
 
+/** Keeps the sentinel files up to date, and serves the status report and the metrics. */
 export class Reporter {
 	readonly #source: Omit<ReportSource, 'gateSince'>;
 	readonly #overlay: () => Overlay | undefined;
@@ -120,8 +121,8 @@ export class Reporter {
 	#ends: ReadonlyArray<() => void> = [];
 
 	/**
-	 * @param overlay undefined while it is not mounted yet
-	 * @param rejected text of `.hekafs/rejected`: the contents that validators have refused
+	 * @param overlay Returns undefined until the overlay is mounted.
+	 * @param rejected Returns the content of `.hekafs/rejected`.
 	 */
 	constructor(
 		source: Omit<ReportSource, 'gateSince'>,
@@ -135,11 +136,14 @@ export class Reporter {
 		this.#rejected = rejected;
 	}
 
+	/** Builds the current status report, including the fields that only root may see. */
 	report(): StatusReport {
 		return makeReport({...this.#source, gateSince: this.#gateSince});
 	}
 
-	/** As they were less than a second ago: whoever asks often must not keep this process busy. */
+	/**
+	 * Returns the Prometheus text. It is cached for a second, so that frequent scrapes cannot keep this process busy.
+	 */
 	async metrics(): Promise<string> {
 		const nowMs = performance.now();
 		if (nowMs - this.#takenMs >= METRICS_KEPT_MS) {
@@ -149,6 +153,7 @@ export class Reporter {
 		return this.#taken;
 	}
 
+	/** Starts refreshing the sentinel files periodically. */
 	start(): void {
 		const renew = async (): Promise<void> => {
 			this.#metrics = await this.metrics();
@@ -158,11 +163,12 @@ export class Reporter {
 		void renew().then(() => this.publish());
 	}
 
+	/** Stops the periodic refresh. */
 	stop(): void {
 		for (const end of this.#ends) end();
 	}
 
-	/** Called after each turn of the loop. */
+	/** Publishes the decision if it has changed. Called after each tick of the control loop. */
 	decided(decision: Decision): void {
 		if (isDeepStrictEqual(decision, this.#decision)) return;
 		this.#decision = decision;
@@ -172,7 +178,10 @@ export class Reporter {
 		this.publish();
 	}
 
-	/** Renews the texts of the sentinels. Whether `healthy` exists does not depend on this: the overlay reads the gate for that. */
+	/**
+	 * Refreshes the content of the sentinel files. Whether `healthy` exists is independent of this, because the overlay
+	 * reads the gate.
+	 */
 	publish(): void {
 		const version = `${this.#journal.version}\n`;
 		const texts = {...sentinelTexts(this.report()), version, metrics: this.#metrics};

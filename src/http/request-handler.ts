@@ -1,4 +1,7 @@
-/** Answers one HTTP request by the route table: finds the route, checks door, method, size and client certificate, runs it. */
+/**
+ * Dispatches one HTTP request: finds its route, checks transport, method, size and client certificate, and runs the
+ * handler.
+ */
 import {type IncomingMessage, type ServerResponse} from 'node:http';
 import {TLSSocket} from 'node:tls';
 import createDebug from 'debug';
@@ -15,12 +18,15 @@ import {PEER_MAX_BODY_BYTES} from './peer-requests.ts';
 import {type Door, methodsOf, type Route, TEXT_TYPE} from './routes.ts';
 
 const tooLarge = (maxBytes: number): HttpError =>
-	new HttpError(413, `the request's body is larger than ${maxBytes} bytes`, 'Send less.', {
+	new HttpError(413, `the request body exceeds ${maxBytes} bytes`, 'Send a smaller request.', {
 		// The rest of the request is not read.
 		connection: 'close',
 	});
 
-/** Reads a request's body. @throws HttpError 413 above `maxBytes`; HekafsError HEKAFS_USAGE when the sender stops half-way */
+/**
+ * Reads the body of a request.
+ * @throws HttpError 413 above `maxBytes`; HekafsError HEKAFS_USAGE if the body is truncated.
+ */
 const readBody = async (request: IncomingMessage, maxBytes: number): Promise<Buffer> => {
 	if (Number(request.headers['content-length'] ?? 0) > maxBytes) throw tooLarge(maxBytes);
 	const chunks: Buffer[] = [];
@@ -35,30 +41,30 @@ const readBody = async (request: IncomingMessage, maxBytes: number): Promise<Buf
 			} else chunks.push(chunk);
 		});
 		request.once('end', () => resolve(Buffer.concat(chunks)));
-		request.once('close', () => reject(new HekafsError('HEKAFS_USAGE', 'the request ended half-way')));
+		request.once('close', () => reject(new HekafsError('HEKAFS_USAGE', 'the request body is incomplete')));
 		request.once('error', error =>
-			reject(new HekafsError('HEKAFS_USAGE', 'the request ended half-way', {cause: error})),
+			reject(new HekafsError('HEKAFS_USAGE', 'the request body is incomplete', {cause: error})),
 		);
 	});
 };
 
-/** The body as JSON; an empty one counts as `{}`. @throws HekafsError HEKAFS_USAGE */
+/** Parses a body as JSON; an empty body counts as `{}`. @throws HekafsError HEKAFS_USAGE */
 const parseJsonBody = (body: Buffer): unknown => {
 	if (body.length === 0) return {};
 	try {
 		return JSON.parse(body.toString('utf8')) as unknown;
 	} catch (error) {
-		throw new HekafsError('HEKAFS_USAGE', "the request's body is not JSON", {cause: error});
+		throw new HekafsError('HEKAFS_USAGE', 'the request body is not JSON', {cause: error});
 	}
 };
 
 const debug = createDebug('hekafs:http');
 
-/** How often a long answer shows that the daemon is alive. */
+/** Interval of the empty lines that show the daemon is alive during a long operation. */
 const HEARTBEAT_MS = 2000;
 /**
- * A reader is cut off when this much is unread and it takes no whole write for this many heartbeats. The old records of a log are one
- * write.
+ * A client is disconnected if this much output is unread and no write completes for this many heartbeats. All existing
+ * records of a log count as one write.
  */
 const UNREAD_MAX_BYTES = 16 * 2 ** 20;
 const STUCK_BEATS = 300;
@@ -68,7 +74,7 @@ const PEER_DEADLINE_MS = 60_000;
 export interface HandlerOptions {
 	readonly routes: readonly Route[];
 	readonly credentials: Credentials;
-	/** Called for each request whose client has proved to be a member. */
+	/** Called for each request whose client has authenticated as a member. */
 	readonly onMember: (request: IncomingMessage) => void;
 	readonly watchers: Watchers;
 	/** Aborted when the server closes. */
@@ -79,7 +85,7 @@ type RouteOf<K extends Route['kind']> = Extract<Route, {kind: K}>;
 interface Exchange {
 	readonly request: IncomingMessage;
 	readonly response: ServerResponse;
-	/** Aborted when the asking program goes away or the server closes. */
+	/** Aborted when the client disconnects or the server closes. */
 	readonly signal: AbortSignal;
 }
 
@@ -104,10 +110,10 @@ const withDeadline = async <T>(work: Promise<T>, timeoutMs: number, late: () => 
 const findRoute = (routes: readonly Route[], door: Door, method: string, path: string): Route => {
 	const route = routes.find(r => r.path === path && r.doors.includes(door));
 	if (route === undefined)
-		throw new HttpError(404, `there is nothing at ${path.slice(0, 200)}`, 'GET / lists what there is.');
+		throw new HttpError(404, `path not found: ${path.slice(0, 200)}`, 'GET / lists the available paths.');
 	const methods = methodsOf(route);
 	if (!methods.includes(method))
-		throw new HttpError(405, `${path} does not take ${method}`, `Use ${methods.join(' or ')}.`, {
+		throw new HttpError(405, `${path} does not allow ${method}`, `Use ${methods.join(' or ')}.`, {
 			allow: methods.join(', '),
 		});
 	return route;
@@ -157,7 +163,7 @@ const answerOperation = async (
 	let stuck = 0;
 	const heartbeat = setInterval(() => {
 		if (response.destroyed) return;
-		// A program that was stopped, as `log --follow` by Ctrl-Z, must not fill the memory of this one.
+		// A suspended client, such as `log --follow` after Ctrl-Z, must not fill the daemon's memory.
 		stuck = response.writableLength > UNREAD_MAX_BYTES && response.writableLength >= unread ? stuck + 1 : 0;
 		unread = response.writableLength;
 		if (stuck > STUCK_BEATS) response.destroy();
@@ -216,7 +222,10 @@ const answer = async (door: Door, exchange: Exchange, options: HandlerOptions): 
 	}
 };
 
-/** A listener for node:http's `request` event. It never throws and always answers or closes the connection. */
+/**
+ * Creates a listener for node:http's `request` event. The listener never throws, and always responds or closes the
+ * connection.
+ */
 export const requestHandler =
 	(listener: 'tcp' | 'socket', options: HandlerOptions) =>
 	(request: IncomingMessage, response: ServerResponse): void => {
@@ -228,12 +237,12 @@ export const requestHandler =
 		response.on('error', error => debug('response: %s', error.message));
 		response.on('close', () => {
 			unlink();
-			if (!response.writableFinished) gone.abort(new Error('the asking program has gone away'));
+			if (!response.writableFinished) gone.abort(new Error('the client disconnected'));
 		});
 		answer(door, {request, response, signal}, options).catch((error: unknown) => {
 			debug('%s %s: %s', request.method, request.url, error instanceof Error ? error.message : error);
 			sendError(response, error);
-			// The unread rest of a body would be taken for the next request.
+			// Unread body bytes would be parsed as the next request.
 			if (!request.complete) response.once('finish', () => request.destroy());
 		});
 	};

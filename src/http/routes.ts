@@ -1,7 +1,8 @@
-/** The table of the paths that hekafsd answers, and from where they can be used. */
+/** The route table of hekafsd: each path, its handler, and the transports on which it is available. */
 import {MAX_CHAIN_BYTES} from '../keys/keyring-sync.ts';
 import {type NodeUuid} from '../membership/ids.ts';
 import {fingerprintOf, MAX_KEYRING_BYTES} from '../membership/keyring.ts';
+import {type PeerContact} from '../membership/peer-answer.ts';
 import {reportForAll, reportForMember, type StatusReport} from '../membership/report.ts';
 import {
 	type ControlOperations,
@@ -20,7 +21,9 @@ import {
 	parseServeRequest,
 	parseTokenArgument,
 	parseTokenRequest,
+	parseValidateRequest,
 	parseVersionRequest,
+	VALIDATE_MAX_BODY_BYTES,
 } from './control.ts';
 import {
 	parseChangeRequest,
@@ -39,7 +42,9 @@ import {pageText} from './page/document.ts';
 import {type Sections, sectionsOf} from './page/sections.ts';
 import {type PageState} from './page/source.ts';
 
-/** `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: from root on this node. */
+/**
+ * `tcp`: plain HTTP from anywhere. `tls`: HTTPS on the same port. `socket`: the control socket, for root on this node.
+ */
 export type Door = 'tcp' | 'tls' | 'socket';
 
 interface Common {
@@ -48,7 +53,7 @@ interface Common {
 }
 
 export type Route =
-	/** Answered from memory, at once. */
+	/** A GET that is served synchronously from memory. */
 	| (Common & {
 			readonly kind: 'text';
 			readonly contentType: string;
@@ -58,13 +63,13 @@ export type Route =
 	| (Common & {readonly kind: 'page'; readonly text: () => string; readonly page: (door: Door) => string})
 	/** Server-sent events: the page's sections as they change. */
 	| (Common & {readonly kind: 'events'; readonly sections: (door: Door) => Sections})
-	/** A GET whose answer may take a while. */
+	/** A GET with an asynchronous handler. */
 	| (Common & {
 			readonly kind: 'query';
 			readonly contentType: string;
 			readonly query: (context: {readonly signal: AbortSignal}) => Promise<string>;
 	  })
-	/** A POST of a member, which its key authenticates. The result is sent as JSON. */
+	/** A POST from a member, authenticated by its key. The result is sent as JSON. */
 	| (Common & {
 			readonly kind: 'peer';
 			readonly handle: (
@@ -72,21 +77,22 @@ export type Route =
 				context: {readonly signal: AbortSignal; readonly from: NodeUuid},
 			) => Promise<object> | object;
 	  })
-	/** A POST of any client with a certificate. The body carries its own proof: a token, or signed records. */
+	/** A POST from any client with a certificate. The body carries its own proof: a token, or signed records. */
 	| (Common & {
 			readonly kind: 'enrollment';
 			/** Default: PEER_MAX_BODY_BYTES for both. */
 			readonly maxBodyBytes?: {readonly members: number; readonly others: number};
-			/** @param certificate The client's, DER in base64. */
+			/** @param certificate The client's certificate, DER in base64. */
 			readonly handle: (body: Uint8Array, certificate: string) => Promise<object> | object;
 	  })
-	/** A POST of hfs_config, answered by a stream of JSON lines. */
+	/** A POST from hfs_config. The response is a stream of JSON lines. */
 	| (Common & {
 			readonly kind: 'operation';
 			readonly maxBodyBytes: number;
 			readonly run: (body: unknown, context: ControlContext) => Promise<ControlResult>;
 	  });
 
+/** Returns the HTTP methods that a route accepts. */
 export const methodsOf = (route: Route): readonly string[] => {
 	if (route.kind === 'peer' || route.kind === 'enrollment' || route.kind === 'operation') return ['POST'];
 	return route.kind === 'events' ? ['GET'] : ['GET', 'HEAD'];
@@ -97,14 +103,15 @@ export interface RouteHandlers {
 	/** Prometheus text. */
 	readonly metrics: () => Promise<string>;
 	/**
-	 * The content of the status page.
-	 * @param names whether the reader is root on this node
+	 * Returns the data of the status page.
+	 * @param isRoot Whether the client is root on this node.
 	 */
 	readonly page: (names: boolean) => PageState;
-	/** Called when somebody other than a node asks for the status or the metrics. */
+	/** Called when a client other than a peer requests the status or the metrics. */
 	readonly onWatched?: () => void;
 	readonly peers: PeerRequests;
 	readonly control: ControlOperations;
+	readonly contacts?: () => readonly PeerContact[];
 	readonly trust: MemberOperations & TrustRequests;
 	readonly locks: LockListing;
 }
@@ -115,7 +122,7 @@ const BOTH: readonly Door[] = ['tcp', 'socket'];
 const TLS: readonly Door[] = ['tls'];
 const SOCKET: readonly Door[] = ['socket'];
 const CONTROL_BODY_BYTES = 64 * 1024;
-/** The names in a whole tree. */
+/** Large enough for the paths of a whole tree. */
 const GONE_MAX_BODY_BYTES = 16 * 1024 * 1024;
 
 const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
@@ -124,22 +131,27 @@ const welcome = (report: StatusReport): string =>
 	[
 		`HekaFS configuration filesystem, node ${report.node.hostname} (${report.node.uuid}): ${report.health}`,
 		'',
-		'GET /v1/status  the whole state as JSON',
-		'GET /metrics    the same as figures for Prometheus',
-		'GET /v1/events  the parts of the page for browsers as they change',
+		'GET /v1/status  status report as JSON',
+		'GET /metrics    Prometheus metrics',
+		'GET /v1/events  status page updates as server-sent events',
 		'',
 	].join('\n');
 
-/** Open to everybody, since they hold no secrets. No node acts on them. */
-const statusRoutes = ({report, metrics, page, onWatched}: RouteHandlers): readonly Route[] => [
+/** These routes need no authentication: they expose no secrets, and no node acts on their content. */
+const statusRoutes = ({report, metrics, page, contacts, onWatched}: RouteHandlers): readonly Route[] => [
 	{
 		kind: 'page',
 		path: '/',
 		doors: BOTH,
 		text: () => welcome(report()),
-		page: door => pageText(page(door === 'socket')),
+		page: door => pageText({...page(door === 'socket'), contacts: contacts?.()}),
 	},
-	{kind: 'events', path: '/v1/events', doors: BOTH, sections: door => sectionsOf(page(door === 'socket'))},
+	{
+		kind: 'events',
+		path: '/v1/events',
+		doors: BOTH,
+		sections: door => sectionsOf({...page(door === 'socket'), contacts: contacts?.()}),
+	},
 	{
 		kind: 'text',
 		path: '/v1/status',
@@ -175,7 +187,7 @@ const operation = (
 	run,
 });
 
-/** Only for root, who alone can open the Unix socket. */
+/** Only root can open the control socket. */
 const controlRoutes = ({control, locks}: RouteHandlers): readonly Route[] => [
 	operation('/v1/serve', async (body, context) => await control.serve(parseServeRequest(body), context)),
 	operation('/v1/retire', async (body, context) => await control.retire(parseRetireRequest(body), context)),
@@ -203,6 +215,11 @@ const controlRoutes = ({control, locks}: RouteHandlers): readonly Route[] => [
 	operation(
 		'/v1/quarantine',
 		async (body, context) => await control.quarantine(parseQuarantineRequest(body), context),
+	),
+	operation(
+		'/v1/validate',
+		async (body, context) => await control.validate(parseValidateRequest(body), context),
+		VALIDATE_MAX_BODY_BYTES,
 	),
 	operation('/v1/locks', async (body, context) => await locks.answerControl(body, context)),
 	operation('/v1/remount', async (_body, context) => await control.remount(context)),
@@ -277,7 +294,7 @@ const peerRoutes = ({peers, trust, locks, report}: RouteHandlers): readonly Rout
 	];
 };
 
-/** All routes of a node; one path stands once. */
+/** Builds the route table. Each path appears once. */
 export const routeTable = (handlers: RouteHandlers): readonly Route[] => [
 	...statusRoutes(handlers),
 	...peerRoutes(handlers),

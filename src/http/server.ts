@@ -1,4 +1,6 @@
-/** The HTTP server of a node: status for everybody, mutual TLS for other nodes on the same port, control by hfs_config over a Unix socket. */
+/**
+ * A node's HTTP server: public status and mutual TLS for peers on one TCP port, and the control socket for hfs_config.
+ */
 import {once} from 'node:events';
 import {
 	createServer,
@@ -25,9 +27,9 @@ const debug = createDebug('hekafs:http');
 
 const PLACES = 256;
 
-/** A limited number of connections. When all are in use, a new one replaces the slowest. */
+/** Limits the number of connections. When all slots are in use, a new connection evicts the slowest. */
 class ConnectionSlots {
-	/** Oldest first, each with the request that is being answered. */
+	/** Oldest first, each with its request in progress. */
 	readonly #taken = new Map<Socket, IncomingMessage | undefined>();
 
 	take(socket: Socket): void {
@@ -36,7 +38,10 @@ class ConnectionSlots {
 		socket.once('close', () => this.#taken.delete(socket));
 	}
 
-	/** Called when the headers of a request are complete. @param socket the TCP socket, also for a request over TLS */
+	/**
+	 * Called when the headers of a request are complete.
+	 * @param socket The TCP socket, even for a request over TLS.
+	 */
 	answer(socket: Socket, request: IncomingMessage, response: ServerResponse): void {
 		if (!this.#taken.has(socket)) return;
 		this.#taken.set(socket, request);
@@ -45,7 +50,9 @@ class ConnectionSlots {
 		});
 	}
 
-	/** Closes the oldest connection without a whole request or, if there is none, the oldest whose answer was not read. */
+	/**
+	 * Closes the oldest connection without a complete request or, if there is none, the oldest with an unread response.
+	 */
 	#cutSlowest(): void {
 		const all = [...this.#taken];
 		const [slowest] = all.find(([, request]) => request?.complete !== true) ?? all[0]!;
@@ -54,15 +61,15 @@ class ConnectionSlots {
 	}
 }
 
-/** Limits against slow, many or huge senders. */
+/** Protection against slow clients, floods and oversized requests. */
 const LIMITS = {
 	maxHeaderSize: 8 * 1024,
 	headersTimeout: 5000,
 	requestTimeout: 10_000,
-	/** Each check wakes the process, also when there is no connection. */
+	/** Each check wakes the process, even if there are no connections. */
 	connectionsCheckingInterval: 2500,
 	keepAliveTimeout: 5000,
-	/** `false`: several Host headers or none are no reason to refuse; we don't use them. */
+	/** The Host header is unused, so a missing or repeated one is accepted. */
 	requireHostHeader: false,
 } as const satisfies ServerOptions;
 const MAX_HEADERS = 64;
@@ -75,13 +82,13 @@ const DESCRIBE_EVERY = 30;
 const MAX_MEMBER_ADDRESSES = 4096;
 
 export interface HttpServerOptions extends RouteHandlers {
-	/** Null: no TCP at all. Port 0: any free one. */
+	/** Null disables TCP. Port 0 selects any free port. */
 	readonly tcp: {readonly host: string; readonly port: number} | null;
 	readonly socketPath: string;
 	readonly credentials: Credentials;
 	/**
-	 * Called with a sentence that names the process while another one holds the TCP port, and with undefined once the server has taken it.
-	 * The Unix socket works meanwhile.
+	 * Called with a message that names the process holding the TCP port, and with undefined once the server has bound
+	 * the port. The control socket works in the meantime.
 	 */
 	readonly onPortInUse: (problem: string | undefined) => void;
 }
@@ -101,9 +108,9 @@ const listenFailed = (error: unknown, host: string, port: number): HekafsError =
 				remedy: 'Start hekafsd as root, or choose a port above 1023 with --listen ADDR:PORT.',
 			});
 		default:
-			return new HekafsError('HEKAFS_USAGE', `can't listen on ${where}`, {
+			return new HekafsError('HEKAFS_USAGE', `cannot listen on ${where}`, {
 				cause: error,
-				remedy: 'Give an address of this machine with --listen ADDR:PORT; 0.0.0.0 stands for all.',
+				remedy: 'Pass an address of this machine with --listen ADDR:PORT, or 0.0.0.0 for all addresses.',
 			});
 	}
 };
@@ -148,8 +155,8 @@ const closeServer = async (server: Server): Promise<void> => {
 };
 
 /**
- * Cuts off whoever sends a request before he has the answer to the last one, as no client of ours does. Node would carry out all that it has
- * read in one go, and thousands of them would hold up everything else.
+ * Disconnects clients that pipeline requests, which HekaFS' own clients never do. Node would dispatch all buffered
+ * requests at once, and thousands of them would block the event loop.
  */
 const oneByOne = (handler: RequestListener): RequestListener => {
 	const answered = new WeakMap<Socket, boolean>();
@@ -177,14 +184,15 @@ const makeServer = (handler: ReturnType<typeof requestHandler>): Server => {
 		// A client that neither reads nor closes must not keep the descriptor.
 		setTimeout(() => socket.destroy(), 1000).unref();
 	});
-	// Errors of single accepts (EMFILE, ECONNABORTED) must not end the daemon.
+	// A failed accept (EMFILE, ECONNABORTED) must not terminate the daemon.
 	server.on('error', error => debug('server: %s', error.message));
 	return server;
 };
 
 /**
- * Addresses from which a member has authenticated have connection slots of their own, so that other clients cannot lock members out.
- * @param tcpSocketOf maps a request's socket to the TCP socket below it
+ * Addresses from which a member has authenticated have connection slots of their own, so that other clients cannot
+ * lock members out.
+ * @param getTcpSocket Maps a request's socket to the underlying TCP socket.
  */
 const limitConnections = (
 	server: Server,
@@ -203,7 +211,7 @@ const limitConnections = (
 };
 
 /**
- * Starts to listen on TCP and on the Unix socket.
+ * Starts listening on TCP and on the control socket. If the TCP port is in use, binding is retried in the background.
  * @throws HekafsError HEKAFS_ALREADY_RUNNING, HEKAFS_NOT_ROOT, HEKAFS_USAGE
  */
 export const startHttpServer = async (options: HttpServerOptions): Promise<HttpServer> => {

@@ -1,4 +1,4 @@
-/** Binds a server to a Unix socket that only its owner can use, and replaces the socket of a process that is gone. */
+/** Binds a server to a Unix socket that only its owner can use, replacing a stale socket. */
 import {once} from 'node:events';
 import {lstat, mkdir, mkdtemp, chmod, rename, rm, rmdir, unlink} from 'node:fs/promises';
 import {connect, type Server} from 'node:net';
@@ -9,7 +9,7 @@ import {HekafsError} from '../errors.ts';
 export const MAX_SOCKET_PATH_BYTES = 107;
 const PROBE_TIMEOUT_MS = 1000;
 
-/** Whether a process accepts connections at this path. A socket whose queue is full or that is silent counts as alive. */
+/** Whether a process listens at this path. A full backlog or a timeout counts as alive. */
 const isAlive = async (path: string): Promise<boolean> =>
 	await new Promise(resolve => {
 		const socket = connect(path);
@@ -32,21 +32,20 @@ const refuseUnlessReplaceable = async (path: string): Promise<void> => {
 			remedy: 'Move it away, or choose another directory with --run.',
 		});
 	if (await isAlive(path))
-		throw new HekafsError('HEKAFS_ALREADY_RUNNING', `another hekafsd answers at ${path}`, {
+		throw new HekafsError('HEKAFS_ALREADY_RUNNING', `another hekafsd is listening at ${path}`, {
 			remedy: 'Stop it first, or give this one another directory with --run.',
 		});
 };
 
 const tooLong = (path: string): HekafsError =>
-	new HekafsError(
-		'HEKAFS_USAGE',
-		`the socket's path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}`,
-		{
-			remedy: 'Choose a shorter directory with --run.',
-		},
-	);
+	new HekafsError('HEKAFS_USAGE', `the socket path is longer than ${MAX_SOCKET_PATH_BYTES} bytes: ${path}`, {
+		remedy: 'Choose a shorter directory with --run.',
+	});
 
-/** Binds under a private name and renames, so that nobody can connect before the mode is set. @returns the inode number */
+/**
+ * Binds in a private directory and then renames, so that no client can connect before the mode is set. @returns The
+ * inode number.
+ */
 const bindPrivately = async (server: Server, path: string): Promise<number> => {
 	const temporary = await mkdtemp(join(dirname(path), '.s'));
 	const bound = join(temporary, 's');
@@ -68,10 +67,10 @@ const bindPrivately = async (server: Server, path: string): Promise<number> => {
 };
 
 /**
- * Listens at `path`, mode 0600, in a directory that is made with mode 0700 if it is missing; a stale socket is replaced.
- * @returns a function that removes the socket, unless another process has replaced it meanwhile
- * @throws HekafsError HEKAFS_ALREADY_RUNNING when a process answers there, HEKAFS_STATE_INVALID when the path is taken by
- * something else, HEKAFS_STATE_UNREADABLE when the directory can't be used, HEKAFS_USAGE when the path is too long
+ * Listens at `path` with mode 0600. Creates a missing directory with mode 0700, and replaces a stale socket.
+ * @returns A function that removes the socket, unless another process has replaced it.
+ * @throws HekafsError HEKAFS_ALREADY_RUNNING if a process listens there, HEKAFS_STATE_INVALID if the path is not a
+ *   socket, HEKAFS_STATE_UNREADABLE if the directory is unusable, HEKAFS_USAGE if the path is too long.
  */
 export const listenOnUnixSocket = async (server: Server, path: string): Promise<() => Promise<void>> => {
 	if (Buffer.byteLength(path) > MAX_SOCKET_PATH_BYTES) throw tooLong(path);
@@ -85,9 +84,9 @@ export const listenOnUnixSocket = async (server: Server, path: string): Promise<
 		};
 	} catch (error) {
 		if (error instanceof HekafsError) throw error;
-		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `can't make the socket ${path}`, {
+		throw new HekafsError('HEKAFS_STATE_UNREADABLE', `cannot create the socket ${path}`, {
 			cause: error,
-			remedy: 'Check the directory and its permissions and space, or choose another one with --run.',
+			remedy: "Check the directory's permissions and free space, or choose another directory with --run.",
 		});
 	}
 };

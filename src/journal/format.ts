@@ -154,6 +154,8 @@ export interface JournalRecord {
 	 * The file after the change; for a removal of its last name, before it. Null: not looked up, already gone, or the file has other names.
 	 */
 	readonly after: FileState | null;
+	/** Present only if a validator rejected the content of a `write`: the validator's file name. `errno` is EINVAL. */
+	readonly validator?: string;
 }
 
 /** The first frame of a segment. */
@@ -179,6 +181,8 @@ const JOURNAL_FORMAT = 1;
 const HEADER = 1;
 const SEEN = 2;
 const RECORD = 3;
+/** Position of `validator` in a record. Version 0.2 neither writes nor reads it. */
+const VALIDATOR_INDEX = 13;
 
 // No structures shared between records: each can be read alone.
 const packr = new Packr({useRecords: false, moreTypes: false});
@@ -205,6 +209,7 @@ export const encodeRecord = (r: JournalRecord): Buffer => {
 		r.writes,
 		r.bytes,
 		after && [after.ino, after.size, after.mtimeSec, after.mtimeNsec, after.mode, after.uid, after.gid],
+		...(r.validator === undefined ? [] : [r.validator]),
 	]);
 };
 
@@ -250,6 +255,8 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 		return {kind: 'unknown'};
 	// No spread: it takes longer than the rest of this function, and busy nodes read thousands of records a second.
 	const record = {counter, timeMs, operation, path, to, uid, pid, command, errno, writes, bytes, after};
+	if (typeof values[VALIDATOR_INDEX] === 'string')
+		Object.assign(record, {validator: values[VALIDATOR_INDEX]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 

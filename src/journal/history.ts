@@ -261,9 +261,9 @@ export class HistoryKeeper {
 
 	/** Notes when other nodes have changed files. */
 	changedElsewhere(records: readonly JournalRecord[]): void {
-		for (const {path, to, timeMs} of records) {
+		for (const {path, to, timeMs, validator} of records) {
 			const changed = to ?? path;
-			if (changed === null) continue;
+			if (changed === null || validator !== undefined) continue;
 			const key = nameOf(changed);
 			const atMs = Math.max(timeMs, this.#elsewhereMs.get(key) ?? 0);
 			this.#elsewhereMs.delete(key);

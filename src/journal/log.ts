@@ -196,6 +196,7 @@ export const lineAsJson = (line: LogLine, {errnoName}: LogNames): Readonly<Recor
 		command: pathText(Buffer.from(r.command)),
 		result: r.errno === 0 ? 'ok' : errnoName(r.errno),
 		...(r.operation === 'write' ? {writes: r.writes, bytes: r.bytes} : {}),
+		...(r.validator === undefined ? {} : {validator: pathText(Buffer.from(r.validator))}),
 		...(r.after === null ? {} : {after: r.after}),
 	};
 };

@@ -29,3 +29,12 @@ export type PeerAnswer =
 /** Whether an untrusted peer says that it belongs to a cluster. */
 export const claimsCluster = (answer: PeerAnswer): boolean =>
 	answer.kind === 'untrusted' && answer.has !== undefined && answer.has !== 'nothing';
+
+/** This node's last successful poll of a peer, for `hfs_config status`. */
+export interface PeerContact {
+	readonly uuid: NodeUuid;
+	/** The peer's HekaFS version at that time. */
+	readonly version: string;
+	/** Time since the poll. */
+	readonly ageMs: number;
+}

@@ -69,6 +69,8 @@ export interface PluginsReport {
 		readonly accepted: number;
 		readonly refused: number;
 		readonly failed: number;
+		/** The first 16 hex digits of the file's SHA-256; absent if the file could not be read. */
+		readonly digest?: string | undefined;
 	}>;
 	readonly hooks: ReadonlyArray<{
 		readonly name: string;
@@ -228,6 +230,7 @@ const pluginsSchema: z.ZodType<PluginsReport> = z.object({
 				accepted: count,
 				refused: count,
 				failed: count,
+				digest: text(MAX_VERSION_LENGTH).optional(),
 			}),
 		)
 		.max(MAX_PLUGINS),

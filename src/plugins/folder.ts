@@ -1,25 +1,28 @@
 /**
- * Reads a folder of plugins: which files are plugins, and which of them may be run. The folder, or what its links lead to, may lie in the mount
- * that this process serves: the main thread must never wait for it.
+ * Scans a plugin folder and checks which files are safe to run. All I/O is asynchronous, because the folder or a link
+ * target may be in the mount that this process serves.
  */
+import {createHash} from 'node:crypto';
+import {constants, createReadStream} from 'node:fs';
 import {open, readdir, stat} from 'node:fs/promises';
 import {extname, join} from 'node:path';
 import {checkPatterns} from '../util/globs.ts';
 import {resolveTrustedPath} from './trusted-path.ts';
 
+/** A validator or hook that passed the ownership check. */
 export interface PluginFile {
-	/** Of the file; unique in its folder. */
+	/** File name; unique in its folder. */
 	readonly name: string;
 	/** The entry in the folder, which may be a symbolic link. Pass it to `verifyBeforeStart` to get the path to execute. */
 	readonly file: string;
 	readonly kind: 'module' | 'command';
-	/** Changes when the file does. */
+	/** Inode, size and timestamps; changes whenever the file does. */
 	readonly stamp: string;
-	/** Settings from the head of a command; a module exports its own. */
+	/** Settings from the header of a command. Empty for a module, which exports its settings. */
 	readonly settings: ReadonlyMap<string, string>;
 }
 
-/** A file that can't be used, with the reason. */
+/** A file that cannot be used as a plugin, and why. */
 export interface PluginProblem {
 	readonly name: string;
 	readonly problem: string;
@@ -31,9 +34,12 @@ export interface Folder {
 }
 
 const MODULES = new Set(['.js', '.mjs', '.cjs']);
-/** The settings of a command are looked for in this many bytes. */
+/** Only this many bytes at the start of a command are searched for settings. */
 const HEAD_BYTES = 4096;
 const EXECUTABLE = 0o111;
+/** Documentation may quote a plugin's header. */
+const DOCUMENTATION = /^README|\.(md|txt)$/i;
+const DIGEST_DIGITS = 16;
 
 /**
  * Checks that only root can change a plugin folder and the path to it.
@@ -46,24 +52,51 @@ export const problemOfFolder = async (directory: string): Promise<string | undef
 	return 'problem' in trusted ? trusted.problem : undefined;
 };
 
-/** Lines such as `# hekafs-paths: a b` in the head of a command. Pure. */
+/** Parses header lines such as `# hekafs-paths: a b` into a map from `paths` to `a b`. */
 export const settingsOf = (head: string): ReadonlyMap<string, string> =>
 	new Map(
 		[...head.matchAll(/^\W*hekafs-([a-z]+):[ \t]*(.*?)[ \t\r]*$/gm)].map(([, key, value]) => [key!, value!]),
 	);
 
-/** The patterns of a command, or what is wrong with them. */
+/** Returns the patterns of a command's `hekafs-paths` line, or a `problem` if they are missing or invalid. */
 export const patternsOfCommand = ({settings}: PluginFile): ReturnType<typeof checkPatterns> =>
 	checkPatterns(settings.get('paths')?.split(/\s+/).filter(Boolean) ?? []);
 
 const headOf = async (file: string): Promise<string> => {
-	const handle = await open(file, 'r');
+	// The path may not have been verified, and a user could have replaced the file with a FIFO or a terminal.
+	const handle = await open(file, constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOCTTY);
 	try {
 		const {buffer, bytesRead} = await handle.read(Buffer.alloc(HEAD_BYTES));
 		return buffer.toString('utf8', 0, bytesRead);
 	} finally {
 		await handle.close();
 	}
+};
+
+/**
+ * Hashes a plugin's file, but not the files that it imports or runs.
+ * @returns The first 16 hex digits of its SHA-256; undefined if the file cannot be read or is no longer trusted.
+ */
+export const digestPlugin = async ({file}: PluginFile): Promise<string | undefined> => {
+	try {
+		const trusted = await resolveTrustedPath(file);
+		if ('problem' in trusted) return undefined;
+		const hash = createHash('sha256');
+		for await (const chunk of createReadStream(trusted.path) as AsyncIterable<Buffer>) hash.update(chunk);
+		return hash.digest('hex').slice(0, DIGEST_DIGITS);
+	} catch {
+		return undefined;
+	}
+};
+
+/** Reports a non-executable file that has a `#!` or `hekafs-paths` line. Other files, such as a validator's data, are ignored. */
+const checkNonExecutable = async (file: string, name: string): Promise<PluginProblem | undefined> => {
+	const head = DOCUMENTATION.test(name) ? '' : await headOf(file).catch(() => '');
+	if (!head.startsWith('#!') && !settingsOf(head).has('paths')) return undefined;
+	return {
+		name,
+		problem: `not executable. To ignore the file, add ~ to its name. To use it, run: chmod +x ${file}`,
+	};
 };
 
 const look = async (
@@ -74,7 +107,8 @@ const look = async (
 	const file = join(directory, name);
 	const entry = await stat(file);
 	const isModule = modules && MODULES.has(extname(name));
-	if (!entry.isFile() || (!isModule && (entry.mode & EXECUTABLE) === 0)) return undefined;
+	if (!entry.isFile()) return undefined;
+	if (!isModule && (entry.mode & EXECUTABLE) === 0) return checkNonExecutable(file, name);
 	const trusted = await resolveTrustedPath(file);
 	if ('problem' in trusted) return {name, problem: trusted.problem};
 	const {path, stats} = trusted;
@@ -88,8 +122,8 @@ const look = async (
 };
 
 /**
- * The plugins of a folder, and the files that can't be used. A folder that does not exist is empty.
- * @param modules whether JavaScript that is not executable is a plugin
+ * Lists the plugins of a folder and the files that cannot be used. A missing folder counts as empty. Never rejects.
+ * @param allowModules Whether JavaScript files are imported as modules, and so need not be executable.
  */
 export const readFolder = async (directory: string, modules = true): Promise<Folder> => {
 	const files: PluginFile[] = [];
@@ -101,7 +135,7 @@ export const readFolder = async (directory: string, modules = true): Promise<Fol
 		names = (await readdir(directory)).toSorted();
 	} catch (error) {
 		if ((error as NodeJS.ErrnoException).code === 'ENOENT') return {files, problems};
-		return {files, problems: [{name: directory, problem: `can't be read: ${String(error)}`}]};
+		return {files, problems: [{name: directory, problem: `cannot be read: ${String(error)}`}]};
 	}
 	for (const name of names) {
 		if (name.startsWith('.') || name.endsWith('~')) continue;
@@ -111,7 +145,7 @@ export const readFolder = async (directory: string, modules = true): Promise<Fol
 			if ('problem' in found) problems.push(found);
 			else files.push(found);
 		} catch (error) {
-			problems.push({name, problem: `can't be read: ${String(error)}`});
+			problems.push({name, problem: `cannot be read: ${String(error)}`});
 		}
 	}
 	return {files, problems};

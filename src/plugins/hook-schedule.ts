@@ -1,10 +1,10 @@
 /**
- * Decides when a hook runs. Changes within its delay belong to one run, changes during a run to the next, and a failed run is repeated.
- * Pure, except for the look at the tree, which the caller makes.
+ * Decides when a hook runs. Changes within the hook's delay are batched into one run, changes during a run go to the
+ * next run, and failed runs are retried. Performs no I/O of its own.
  */
 import {matcherOf, patternsOfDirectories} from '../util/globs.ts';
 
-/** By path (bytes in latin1, from the root): a text that changes when the file does. */
+/** Maps a path (relative to the root, bytes as latin1) to a stamp that changes whenever the file does. */
 export type Stamps = ReadonlyMap<string, string>;
 
 interface StampedName {
@@ -13,20 +13,21 @@ interface StampedName {
 	readonly stamp: string;
 }
 
-/** The content of a directory; null when it does not exist. Rejects when it can't be read. */
+/** Lists a directory. Returns null if it does not exist, and rejects if it cannot be read. */
 export type ListDirectory = (path: Uint8Array) => Promise<readonly StampedName[] | null>;
 
-/** Patterns that match more files are a mistake. */
+/** Patterns that match more files than this are assumed to be a mistake. */
 const LOOK_MAX_FILES = 65_536;
-/** The machinery, in the root. */
+/** The directory of internal metadata, in the root. */
 const HIDDEN = '.hekafs';
 
-/** A path in the form in which patterns match it. */
+/** Decodes a latin1 path as UTF-8, the form that patterns are matched against. */
 const textOf = (path: string): string => Buffer.from(path, 'latin1').toString();
 
 /**
- * The state of the files that the patterns match. Rejects when a directory can't be read: files that can't be seen must not count as
- * removed.
+ * Collects the stamps of all files that match the patterns.
+ * @throws If a directory cannot be read, since its files must not count as deleted, or if more than 65,536 files
+ *   match.
  */
 export const lookAt = async (patterns: readonly string[], list: ListDirectory): Promise<Stamps> => {
 	const matches = matcherOf(patterns);
@@ -48,51 +49,53 @@ export const lookAt = async (patterns: readonly string[], list: ListDirectory): 
 	return stamps;
 };
 
-/** The paths that are in only one of the two, or differ. Pure. */
+/** Returns the paths that were added, removed or changed between two scans. */
 export const differencesOf = (before: Stamps, now: Stamps): readonly string[] => [
 	...[...before.keys()].filter(path => !now.has(path)),
 	...[...now].flatMap(([path, stamp]) => (before.get(path) === stamp ? [] : [path])),
 ];
 
-/** The files that a hook's patterns match. Pure. */
+/** Returns the stamps of the files that match a hook's patterns. */
 export const chosenOf = (stamps: Stamps, matches: (text: string) => boolean): Stamps =>
 	new Map([...stamps].filter(([path]) => matches(textOf(path))));
 
-/** After this many failures in a row, the hook runs again only after a change. */
+/** After this many consecutive failures, a hook runs again only after a change. */
 export const TRIES_MAX = 4;
 const RESTS_MS = [1000, 4000, 16_000];
 
 export type HookState = 'ready' | 'waiting' | 'running' | 'retrying' | 'failing';
 
-/** The rest after a number of failures in a row. */
+/**
+ * Returns the backoff in milliseconds after a number of consecutive failures; Infinity once the retries are used up.
+ */
 export const restAfterFailed = (failures: number): number =>
 	failures < TRIES_MAX ? (RESTS_MS[failures - 1] ?? 0) : Number.POSITIVE_INFINITY;
 
-/** Times are of any clock that never goes back. */
+/** The state machine of one hook. All times are milliseconds on a monotonic clock. */
 export class HookSchedule {
 	delayMs: number;
 	readonly #settleMs: number;
-	/** The files at the last successful run. */
+	/** Stamps at the last successful run. */
 	#done: Stamps;
-	/** The files at the begin of the last run, if that did not succeed. */
+	/** Stamps at the start of the last run, until that run succeeds. */
 	#tried: Stamps | undefined;
-	/** The files at the last look. */
+	/** Stamps of the last scan. */
 	#seen: Stamps;
-	/** Since when they have been like that. */
+	/** When a scan first returned these stamps. */
 	#seenSinceMs = Number.NEGATIVE_INFINITY;
-	/** The files for the next run, if they had not settled when it was due; later changes belong to the run after it. */
+	/** Stamps for a run that is due but waits for caches to expire. Later changes go to the following run. */
 	#next: {readonly stamps: Stamps; readonly settledAtMs: number} | undefined;
 	#changed = false;
 	#running = false;
 	#failures = 0;
-	/** When the delay after the first change is over. */
+	/** When the delay after the first change ends. */
 	#changedDueMs = Number.POSITIVE_INFINITY;
 	#retryDueMs = Number.POSITIVE_INFINITY;
 
 	/**
-	 * @param settleMs how long after a look a run may begin: until then some programs on this node still see old content, and a later
-	 * change may leave the same stamps
-	 * @param done what `done` returned before, perhaps long ago
+	 * @param settleMs Minimum time between the scan that detects a change and the run. Until then, processes on this
+	 *   node may still read cached content, and a further change may leave the stamps as they are.
+	 * @param lastSuccess Stamps at the last successful run, possibly before a restart.
 	 */
 	constructor(delayMs: number, settleMs: number, done: Stamps) {
 		this.delayMs = delayMs;
@@ -101,6 +104,7 @@ export class HookSchedule {
 		this.#seen = done;
 	}
 
+	/** Stamps at the last successful run. */
 	get done(): Stamps {
 		return this.#done;
 	}
@@ -116,13 +120,13 @@ export class HookSchedule {
 		return this.#changed ? 'waiting' : 'ready';
 	}
 
-	/** Whether to look at the files now; the hook may then run. */
+	/** Whether a run is due. The caller should scan and then call `beginRun`. */
 	isDue(nowMs: number): boolean {
 		const dueMs = this.#next?.settledAtMs ?? Math.min(this.#changedDueMs, this.#retryDueMs);
 		return !this.#running && nowMs >= dueMs;
 	}
 
-	/** Takes the present state of the files. */
+	/** Records the result of a scan. */
 	saw(stamps: Stamps, nowMs: number): void {
 		if (differencesOf(this.#seen, stamps).length > 0) this.#seenSinceMs = nowMs;
 		this.#seen = stamps;
@@ -133,7 +137,10 @@ export class HookSchedule {
 		if (!changed) this.#next = undefined;
 	}
 
-	/** The hook has changed: it matches other files, or is another program. Failed runs are repeated. */
+	/**
+	 * Adapts to a new version of the hook. A failed run is retried immediately.
+	 * @param filter Keeps the stamps that match the new patterns.
+	 */
 	renew(choose: (stamps: Stamps) => Stamps, nowMs: number): void {
 		this.#done = choose(this.#done);
 		this.#seen = choose(this.#seen);
@@ -144,8 +151,8 @@ export class HookSchedule {
 	}
 
 	/**
-	 * Begins a run if it is due.
-	 * @returns the paths that have changed since the last successful run
+	 * Starts a run if one is due.
+	 * @returns The sorted paths that changed since the last successful run; undefined if no run starts.
 	 */
 	begin(nowMs: number): readonly string[] | undefined {
 		if (!this.isDue(nowMs)) return undefined;
@@ -156,7 +163,7 @@ export class HookSchedule {
 		const stamps = this.#next?.stamps ?? this.#seen;
 		this.#next = undefined;
 		const paths = new Set(differencesOf(this.#done, stamps));
-		// Also files that a failed run has seen changed, and that have changed back.
+		// Include files that a failed run saw as changed and that have since been reverted.
 		if (this.#tried !== undefined) for (const path of differencesOf(this.#tried, stamps)) paths.add(path);
 		this.#tried = stamps;
 		this.#running = true;
@@ -166,6 +173,7 @@ export class HookSchedule {
 		return [...paths].toSorted();
 	}
 
+	/** Records the result of the current run, and schedules a retry if it failed. */
 	ended(well: boolean, nowMs: number): void {
 		this.#running = false;
 		if (well) {

@@ -1,6 +1,6 @@
 /**
- * The hooks of a folder: their settings, their runs, and the state of the files at the last successful one. Hooks are replaced when their
- * files change.
+ * Loads and runs the hooks of a folder, reloads them when their files change, and persists what each hook has
+ * processed.
  */
 import {mkdirSync, readFileSync, rmSync} from 'node:fs';
 import {open, rename, stat} from 'node:fs/promises';
@@ -20,7 +20,7 @@ import {verifyBeforeStart} from './trusted-path.ts';
 
 interface HookSettings {
 	readonly patterns: readonly string[];
-	/** From the first change to the run. */
+	/** Time from the first change to the run. */
 	readonly delayMs: number;
 	readonly limitMs: number;
 }
@@ -32,7 +32,7 @@ interface SettingBounds {
 	readonly usual: number;
 }
 
-/** Seconds. */
+/** Bounds and defaults, in seconds. */
 const DELAY: SettingBounds = {key: 'delay', min: 0, max: 3600, usual: 1};
 const LIMIT: SettingBounds = {key: 'limit', min: 0.1, max: 3600, usual: 60};
 
@@ -41,13 +41,16 @@ const secondsOf = (text: string | undefined, {key, min, max, usual}: SettingBoun
 	const seconds = /^\d+(\.\d+)?$/.test(text) ? Number(text) : Number.NaN;
 	return seconds >= min && seconds <= max
 		? seconds
-		: `hekafs-${key}: '${text}' is no number of seconds from ${min} to ${max}`;
+		: `hekafs-${key}: '${text}' is not a number of seconds from ${min} to ${max}`;
 };
 
+/**
+ * Parses the `hekafs-paths`, `hekafs-delay` and `hekafs-limit` lines of a hook. Returns a `problem` if one is invalid.
+ */
 export const hookSettings = (file: PluginFile): HookSettings | {readonly problem: string} => {
 	const patterns = patternsOfCommand(file);
 	if ('problem' in patterns)
-		return {problem: `${patterns.problem}: a line '# hekafs-paths: PATTERN...' in its head says which`};
+		return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
 	const delay = secondsOf(file.settings.get(DELAY.key), DELAY);
 	if (typeof delay === 'string') return {problem: delay};
 	const limit = secondsOf(file.settings.get(LIMIT.key), LIMIT);
@@ -57,7 +60,7 @@ export const hookSettings = (file: PluginFile): HookSettings | {readonly problem
 
 const isText = (value: unknown): value is string => typeof value === 'string';
 
-/** An invalid memory counts as none: then the hook runs once for all its files. */
+/** Invalid state counts as empty, so the hook runs once for all its files. */
 const parseMemory = (text: string): Stamps => {
 	const value = JSON.parse(text) as unknown;
 	if (typeof value !== 'object' || value === null) return new Map();
@@ -66,7 +69,7 @@ const parseMemory = (text: string): Stamps => {
 	return new Map(Object.entries(files).filter((pair): pair is [string, string] => isText(pair[1])));
 };
 
-/** Remembers over restarts the state of each hook's files at its last successful run. */
+/** Persists the stamps of each hook's last successful run across restarts, in one JSON file per hook. */
 export class HookMemory {
 	readonly #directory: string;
 
@@ -74,6 +77,7 @@ export class HookMemory {
 		this.#directory = directory;
 	}
 
+	/** Returns a hook's stamps; empty if its file is missing or corrupt. */
 	read(name: string): Stamps {
 		try {
 			return parseMemory(readFileSync(this.#fileOf(name), 'utf8'));
@@ -82,7 +86,7 @@ export class HookMemory {
 		}
 	}
 
-	/** Rejects when it can't be written; the old memory stays. */
+	/** Replaces a hook's stamps atomically. If this rejects, the old stamps remain. */
 	async write(name: string, stamps: Stamps): Promise<void> {
 		mkdirSync(this.#directory, {recursive: true, mode: 0o700});
 		const temporary = `${this.#fileOf(name)}.new`;
@@ -96,6 +100,7 @@ export class HookMemory {
 		await rename(temporary, this.#fileOf(name));
 	}
 
+	/** Deletes a hook's stamps. */
 	forget(name: string): void {
 		rmSync(this.#fileOf(name), {force: true});
 	}
@@ -106,17 +111,17 @@ export class HookMemory {
 }
 
 interface HookResult {
-	/** Null when it was ended by a signal, or could not be started. */
+	/** Null if the hook was killed by a signal or could not be started. */
 	readonly exitCode: number | null;
 	readonly tookMs: number;
-	/** Why it failed; undefined after exit code 0. */
+	/** Why the run failed; undefined for exit code 0. */
 	readonly problem: string | undefined;
-	/** The lines that it has printed, as far as they are kept. */
+	/** The first lines of the hook's output. */
 	readonly output: readonly string[];
 }
 
 interface HookRun {
-	/** Settles when its process has ended, however long that takes: a hook never runs twice at once. */
+	/** Resolves only when the process has exited, even after a timeout, so that a hook never runs twice at once. */
 	readonly ended: Promise<HookResult>;
 	readonly kill: () => void;
 }
@@ -130,7 +135,10 @@ const linesOf = (output: string): readonly string[] =>
 		.filter(line => line !== '')
 		.slice(0, OUTPUT_LINES_MAX);
 
-/** Runs a hook once, with the changed paths on its standard input. @param paths bytes, in latin1. @param root where the tree is */
+/**
+ * Runs a hook once, with the changed paths on standard input, each terminated by NUL.
+ * @param paths Bytes as latin1.
+ */
 const runHook = (
 	file: string,
 	paths: readonly string[],
@@ -146,7 +154,7 @@ const runHook = (
 	}, limitMs);
 	const ended = process.ended.then(({code, how, output}): HookResult => {
 		clearTimeout(timer);
-		const why = late ? `it took longer than ${limitMs / 1000} s` : how;
+		const why = late ? `timed out after ${limitMs / 1000} s` : how;
 		return {
 			exitCode: late ? null : code,
 			tookMs: Math.round(performance.now() - startMs),
@@ -159,29 +167,29 @@ const runHook = (
 
 interface HookOptions {
 	readonly memory: HookMemory;
-	/** Where users see the tree. */
+	/** The mount point, passed to hooks as HEKAFS_ROOT. */
 	readonly root: string;
-	/** This long after a change was seen, every program on this node sees it. */
+	/** Time after which a detected change is visible to every process on this node. */
 	readonly settleMs: number;
-	/** Called when the report on hooks has changed. */
+	/** Called when the hook report has changed. */
 	readonly changed: () => void;
 	readonly log: (text: string) => void;
 }
 
-/** A hook's figures since hekafsd started. */
+/** A hook's entry in the status report. */
 interface HookFacts {
 	readonly name: string;
 	readonly patterns: readonly string[];
 	readonly state: HookState;
-	/** Ended well, and not. */
+	/** Number of runs since hekafsd started, by result. */
 	readonly succeeded: number;
 	readonly failed: number;
-	/** The last run that has ended. */
+	/** The last finished run. */
 	readonly last: {readonly at: string; readonly exitCode: number | null; readonly tookMs: number} | null;
 	readonly lastError: {readonly at: string; readonly message: string} | null;
 }
 
-/** One hook: runs its program when the schedule says so, and keeps the results. */
+/** Runs one hook according to its schedule and records the results. */
 class Hook {
 	readonly name: string;
 	readonly #o: HookOptions;
@@ -228,7 +236,7 @@ class Hook {
 		};
 	}
 
-	/** Uses a new version of the file from the next run on; a present run goes on. */
+	/** Switches to a new version of the hook. A run in progress is not interrupted. */
 	use(file: PluginFile, settings: HookSettings, nowMs: number): void {
 		this.#file = file;
 		this.#settings = settings;
@@ -237,7 +245,7 @@ class Hook {
 		this.#schedule.renew(stamps => chosenOf(stamps, this.#matches), nowMs);
 	}
 
-	/** @param stamps the files that match the patterns of any hook */
+	/** @param stamps Stamps of the files that match any hook; this hook selects its own. */
 	saw(stamps: Stamps, nowMs: number): void {
 		const before = this.#schedule.state;
 		this.#schedule.saw(chosenOf(stamps, this.#matches), nowMs);
@@ -248,34 +256,32 @@ class Hook {
 		return this.#schedule.isDue(nowMs);
 	}
 
-	/** Runs if it is due; to be called right after `saw`. */
+	/** Starts a run if one is due. Call it right after `recordScan`. */
 	start(nowMs: number): void {
 		const paths = this.#schedule.begin(nowMs);
 		if (paths !== undefined) void this.#go(paths);
 	}
 
-	/** Ends a present run, which then counts as failed. */
+	/** Kills a run in progress. The run is not recorded as successful. */
 	end(): void {
 		this.#ended = true;
 		this.#run?.kill();
 	}
 
-	/** Ends it for good: one that gets its name later is a new hook, and runs for all its files. */
+	/** Stops the hook and deletes its state, so that a later hook of the same name runs for all its files. */
 	remove(): void {
 		this.end();
 		const {memory, log} = this.#o;
 		void this.#saving
 			.then(async () => {
-				// Else the folder has a wrong mode for a while.
+				// If the file still exists, the folder's permissions are only temporarily wrong, and the state must be kept.
 				const isThere = await stat(this.#file.file).then(
 					() => true,
 					() => false,
 				);
 				if (!isThere) memory.forget(this.name);
 			})
-			.catch((error: unknown) =>
-				log(`hook ${this.name}: what it has done can't be forgotten: ${String(error)}`),
-			);
+			.catch((error: unknown) => log(`hook ${this.name}: cannot delete its state: ${String(error)}`));
 	}
 
 	async #go(paths: readonly string[]): Promise<void> {
@@ -289,7 +295,7 @@ class Hook {
 		this.#schedule.ended(well, performance.now());
 		if (well) this.#save();
 		else if (this.#schedule.isFailing)
-			log(`hook ${this.name} is not tried again until one of its files, or the hook itself, changes`);
+			log(`hook ${this.name} will not be retried until the hook or one of its files changes`);
 		changed();
 	}
 
@@ -305,19 +311,21 @@ class Hook {
 		return result;
 	}
 
-	/** One write after the other. If one fails, the hook may run once more after a restart. */
+	/** Writes are serialized. If one fails, the hook may run once more after a restart. */
 	#save(): void {
 		const {memory, log} = this.#o;
 		this.#saving = this.#saving
 			.then(async () => memory.write(this.name, this.#schedule.done))
-			.catch((error: unknown) => log(`hook ${this.name}: what it has done can't be kept: ${String(error)}`));
+			.catch((error: unknown) => log(`hook ${this.name}: cannot save its state: ${String(error)}`));
 	}
 
 	#tell(paths: number, at: string, {exitCode, tookMs, problem, output}: HookResult): void {
 		const {log} = this.#o;
-		for (const line of output) log(`hook ${this.name} says: ${line}`);
+		for (const line of output) log(`hook ${this.name} output: ${line}`);
 		const how = problem === undefined ? 'exit code 0' : `failed: ${problem}`;
-		log(`hook ${this.name}, paths changed: ${paths}, ran for ${tookMs / 1000} s: ${how}`);
+		log(
+			`hook ${this.name} ran for ${tookMs / 1000} s on ${paths} changed ${paths === 1 ? 'path' : 'paths'}: ${how}`,
+		);
 		this.#last = {at, exitCode, tookMs};
 		if (problem === undefined) this.#succeeded++;
 		else {
@@ -328,17 +336,18 @@ class Hook {
 }
 
 interface HooksOptions extends HookOptions {
-	/** `hooks.d` in the folder of plugins. */
+	/** Path of `hooks.d` in the plugin folder. */
 	readonly directory: string;
 }
 
-/** In the folder of plugins. */
+/** Name of the hooks' subdirectory in the plugin folder. */
 export const HOOKS_FOLDER = 'hooks.d';
 
+/** The hooks of one folder. */
 export class Hooks {
 	readonly #o: HooksOptions;
 	readonly #hooks = new Map<string, Hook>();
-	/** Files that can't be used, by name; the stamp says when to look again. */
+	/** Files that failed to load, by name. A file is tried again when its stamp changes. */
 	readonly #unfit = new Map<string, {readonly stamp: string; readonly problem: string}>();
 	#folderProblems: readonly PluginProblem[] = [];
 
@@ -350,7 +359,7 @@ export class Hooks {
 		return [...this.#hooks.values()];
 	}
 
-	/** All patterns together. */
+	/** The union of all hooks' patterns. */
 	get patterns(): readonly string[] {
 		return [...new Set(this.all.flatMap(({patterns}) => patterns))];
 	}
@@ -360,8 +369,8 @@ export class Hooks {
 	}
 
 	/**
-	 * Reads the folder again.
-	 * @returns whether the hooks, or the files that can't be used, have changed
+	 * Rescans the folder, and loads, replaces or removes hooks.
+	 * @returns Whether the hooks or the problems have changed.
 	 */
 	async renew(nowMs: number): Promise<boolean> {
 		const {files, problems} = await this.#read();
@@ -371,7 +380,7 @@ export class Hooks {
 			if (names.has(name)) continue;
 			hook.remove();
 			this.#hooks.delete(name);
-			this.#o.log(`hook ${name} is out of use`);
+			this.#o.log(`hook ${name} unloaded`);
 			changed = true;
 		}
 		for (const name of [...this.#unfit.keys()])
@@ -384,11 +393,12 @@ export class Hooks {
 		return changed;
 	}
 
+	/** Whether any hook is due to run. */
 	isDue(nowMs: number): boolean {
 		return this.all.some(hook => hook.isDue(nowMs));
 	}
 
-	/** Takes the present state of the tree, and runs the hooks that are due. */
+	/** Passes a scan of the tree to all hooks and starts those that are due. */
 	saw(stamps: Stamps, nowMs: number): void {
 		for (const hook of this.#hooks.values()) {
 			hook.saw(stamps, nowMs);
@@ -396,11 +406,15 @@ export class Hooks {
 		}
 	}
 
+	/** Kills all running hooks. */
 	end(): void {
 		for (const hook of this.#hooks.values()) hook.end();
 	}
 
-	/** A user who can write to the outer folder can replace the inner one; that problem is reported with the validators. */
+	/**
+	 * Write access to the plugin folder allows replacing `hooks.d`, so no hook is loaded then. The validators report
+	 * that problem.
+	 */
 	async #read(): ReturnType<typeof readFolder> {
 		const none = {files: [], problems: []};
 		try {
@@ -411,28 +425,28 @@ export class Hooks {
 		return await readFolder(this.#o.directory, false);
 	}
 
-	/** If a new version can't be used, the old one stays in use. */
+	/** If a new version is invalid, the previous version stays loaded. */
 	#use(file: PluginFile, nowMs: number): void {
 		const {name, stamp} = file;
 		const settings = hookSettings(file);
 		const before = this.#hooks.get(name);
 		if ('problem' in settings) {
 			this.#unfit.set(name, {stamp, problem: settings.problem});
-			const instead = before === undefined ? '' : '; the one before stays in use';
-			this.#o.log(`hook ${name} can't be used: ${settings.problem}${instead}`);
+			const instead = before === undefined ? '' : '; keeping the previous version';
+			this.#o.log(`hook ${name} failed to load: ${settings.problem}${instead}`);
 			return;
 		}
 		this.#unfit.delete(name);
 		if (before === undefined) this.#hooks.set(name, new Hook(file, settings, this.#o));
 		else before.use(file, settings, nowMs);
-		this.#o.log(`hook ${name} runs after changes of ${settings.patterns.join(' ')}`);
+		this.#o.log(`hook ${name} loaded for ${settings.patterns.join(' ')}`);
 	}
 
-	/** @returns whether the problems have changed */
+	/** Logs new problems. @returns Whether the problems have changed. */
 	#noteProblems(problems: readonly PluginProblem[]): boolean {
 		const known = new Set(this.#folderProblems.map(({name, problem}) => `${name} ${problem}`));
 		const added = problems.filter(({name, problem}) => !known.has(`${name} ${problem}`));
-		for (const {name, problem} of added) this.#o.log(`hook ${name} is left out: ${problem}`);
+		for (const {name, problem} of added) this.#o.log(`hook ${name} skipped: ${problem}`);
 		const changed = added.length > 0 || problems.length !== this.#folderProblems.length;
 		this.#folderProblems = problems;
 		return changed;

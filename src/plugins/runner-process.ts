@@ -1,4 +1,4 @@
-/** The program of a process that runs one validator written in JavaScript; src/plugins/runners.ts starts it. */
+/** Entry point of the subprocess that hosts one JavaScript validator; started by src/plugins/runners.ts. */
 import {accessSync, closeSync, constants, openSync} from 'node:fs';
 import {basename, dirname} from 'node:path';
 import {pathToFileURL} from 'node:url';
@@ -24,7 +24,10 @@ const send = (answer: RunnerAnswer): void => {
 const wordsOf = (error: unknown): string =>
 	(error instanceof Error ? error.message : String(error)) || 'refused';
 
-/** The message in a validator's return value: nothing or `true` accepts, a text refuses. */
+/**
+ * Converts a validator's return value to a rejection message. Undefined, null, true and the empty string accept the
+ * content.
+ */
 const messageOf = (returned: unknown): string | undefined => {
 	if (returned === undefined || returned === null || returned === true || returned === '') return undefined;
 	return typeof returned === 'string' ? returned : returned === false ? 'refused' : wordsOf(returned);
@@ -86,7 +89,7 @@ const importValidator = async ({file, isReachableByAll, user}: RunnerSetup): Pro
 	return loaded;
 };
 
-/** Opens the tree while this process is still root. @returns a function that rewrites the `root` of a job */
+/** Opens the tree while this process is still root. @returns A function that rewrites the `root` of a job. */
 const openTree = (treeBase: string | undefined): ((root: string) => string) => {
 	if (treeBase === undefined) return root => root;
 	const base = pathOfDescriptor(openDirectory(treeBase));
@@ -101,7 +104,7 @@ const load = async (setup: RunnerSetup): Promise<void> => {
 	const loaded = (await importValidator(setup)) as Record<string, unknown>;
 	const validate = loaded['default'];
 	if (typeof validate !== 'function') {
-		send({kind: 'unfit', problem: 'its default export is no function'});
+		send({kind: 'unfit', problem: 'the default export is not a function'});
 		return;
 	}
 	const paths = loaded['paths'] ?? (isObject(validate) ? validate['paths'] : undefined);
@@ -111,7 +114,7 @@ const load = async (setup: RunnerSetup): Promise<void> => {
 	send({kind: 'ready', paths});
 };
 
-// hekafsd is gone.
+// hekafsd has exited.
 process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'));
 const setup = process.argv[2];
 if (setup === undefined) throw new Error('usage: runner SETUP_AS_JSON');

@@ -1,4 +1,4 @@
-/** Runs validators: a command once for each content, a module in a process that stays and gets one content after the other. */
+/** Runs validators: a command is started once per job, and a JavaScript module runs in a long-lived subprocess. */
 import {basename, dirname, extname} from 'node:path';
 import {fileURLToPath} from 'node:url';
 import {checkPatterns} from '../util/globs.ts';
@@ -8,29 +8,38 @@ import {type TrustedPath, verifyBeforeStart} from './trusted-path.ts';
 import {accessProblem, suffixBelow} from './validator-access.ts';
 import {type Unprivileged} from './validator-user.ts';
 
+/** Content to validate. */
 export interface ValidatorJob {
-	/** From the root of the filesystem. */
+	/** Relative to the root of the filesystem. */
 	readonly path: string;
 	readonly content: Uint8Array;
-	/** A directory in which the tree can be read; undefined while nothing is mounted. */
+	/** A directory in which the tree can be read; empty while nothing is mounted. */
 	readonly root: string;
+	/** A dry run affects neither the validator's statistics nor its backoff. */
+	readonly isDryRun?: boolean;
 }
 
 export type ValidatorOutcome =
 	| {readonly kind: 'accepted'}
-	/** The validator has refused the content. */
+	/** The validator rejected the content. */
 	| {readonly kind: 'refused'; readonly message: string}
-	/** The validator gave no answer: it was too slow, took too much memory, or ended. */
+	/** The validator returned no result: it timed out, ran out of memory or exited. */
 	| {readonly kind: 'failed'; readonly message: string}
-	/** The validator was removed or replaced before it answered. */
+	/** The validator was removed or replaced before it returned a result. */
 	| {readonly kind: 'gone'};
 
+/** Executes one validator. */
 export interface Runner {
-	/** @returns the patterns of the paths that it checks, or why it can't be used */
+	/** @returns The validator's glob patterns, or why it cannot be loaded. */
 	load(): Promise<readonly string[] | {readonly problem: string}>;
-	/** Runs one job after the other. Never rejects; ends soon after the limit, whatever the validator does. */
+	/**
+	 * Runs one job; calls must not overlap. Never rejects, and resolves soon after `limitMs` even if the validator
+	 * hangs.
+	 */
 	run(job: ValidatorJob, limitMs: number): Promise<ValidatorOutcome>;
+	/** Starts the subprocess ahead of the next job, if the runner keeps one. */
 	prepare(): void;
+	/** Kills the validator's process. */
 	end(): void;
 }
 
@@ -44,29 +53,31 @@ export interface RunnerSetup {
 	readonly user: Unprivileged | undefined;
 }
 
+/** IPC message from hekafsd to a module's subprocess. */
 export interface RunnerJob {
 	readonly id: number;
 	readonly path: string;
 	readonly content: Uint8Array;
-	/** Where the tree can be read. */
+	/** A directory in which the tree can be read. */
 	readonly root: string;
 }
 
+/** IPC message from a module's subprocess to hekafsd. */
 export type RunnerAnswer =
-	/** @see checkPatterns: it is not checked yet */
+	/** `paths` is the module's raw export; pass it to `checkPatterns`. */
 	| {readonly kind: 'ready'; readonly paths: unknown}
 	| {readonly kind: 'unfit'; readonly problem: string}
 	| {readonly kind: 'answer'; readonly id: number; readonly message: string | undefined};
 
-/** The first lines of a program's output, as one line for people. Pure. */
+/** Converts a program's output to one line without control characters, truncated to `maxLength`. */
 export const messageOf = (text: string, maxLength = 500): string =>
 	text
-		// oxlint-disable-next-line no-control-regex -- they must reach no terminal
+		// oxlint-disable-next-line no-control-regex -- control characters must not reach a terminal
 		.replaceAll(/[\u0000-\u001F\u007F-\u009F\u2028\u2029]+/g, ' ')
 		.trim()
 		.slice(0, maxLength);
 
-/** A process that has not loaded its file by then never will. */
+/** Deadline for a subprocess to load its validator. */
 const START_MAX_MS = 5000;
 
 /**
@@ -105,8 +116,8 @@ const unprivilegedArgv = (
 };
 
 /**
- * A validator that is a command: it gets the content on standard input; exit code 0 accepts, any other refuses with the output as the
- * message.
+ * Runs a validator that is an executable. The content is passed on standard input. Exit code 0 accepts it; any other
+ * code except 126 and 127 rejects it, with the output as the message.
  */
 export class CommandRunner implements Runner {
 	readonly #plugin: PluginFile;
@@ -122,7 +133,7 @@ export class CommandRunner implements Runner {
 	async load(): Promise<readonly string[] | {readonly problem: string}> {
 		const patterns = patternsOfCommand(this.#plugin);
 		if ('problem' in patterns)
-			return {problem: `${patterns.problem}: a line '# hekafs-paths: PATTERN...' in its head says which`};
+			return {problem: `${patterns.problem}; its header needs a line '# hekafs-paths: PATTERN...'`};
 		const problem = this.#user && (await this.#testAccess(this.#user));
 		return problem === undefined ? patterns : {problem};
 	}
@@ -135,44 +146,44 @@ export class CommandRunner implements Runner {
 			this.#user === undefined ? [trusted.path] : unprivilegedArgv(trusted, this.#user, root, EXECUTE);
 		const process = confine([...argv, path], {env: {HEKAFS_PATH: path, HEKAFS_ROOT: root}, input: content});
 		const ended = await this.#waitForExit(process, Math.max(1, startMs + limitMs - performance.now()));
-		if (ended === undefined) return {kind: 'failed', message: `it took longer than ${limitMs / 1000} s`};
+		if (ended === undefined) return {kind: 'failed', message: `timed out after ${limitMs / 1000} s`};
 		const {code, how, output} = ended;
 		if (code === 0) return {kind: 'accepted'};
-		// 126 and 127: the shell could not run it.
+		// A shell exits with 126 or 127 if it cannot execute the file.
 		if (code === null || code === 126 || code === 127)
 			return {kind: 'failed', message: `${how} ${messageOf(output, 200)}`.trim()};
 		return {kind: 'refused', message: messageOf(output) || how};
 	}
 
 	prepare(): void {
-		// There is one process for each question.
+		// Each job starts its own process.
 	}
 
 	end(): void {
 		this.#process?.kill();
 	}
 
-	/** @returns why the user cannot run the validator; undefined if the user can */
+	/** @returns Why the user cannot run the validator; undefined if the user can. */
 	async #testAccess(user: Unprivileged): Promise<string | undefined> {
 		const trusted = await verifyBeforeStart(this.#plugin.file, START_MAX_MS);
 		if ('problem' in trusted) return trusted.problem;
 		const process = confine(unprivilegedArgv(trusted, user, '', TEST_ACCESS), {env: {}});
 		const ended = await this.#waitForExit(process, START_MAX_MS);
-		if (ended === undefined) return `it was not ready within ${START_MAX_MS / 1000} s`;
+		if (ended === undefined) return `did not start within ${START_MAX_MS / 1000} s`;
 		if (ended.code === 0) return undefined;
 		return ended.code === NO_ACCESS
 			? accessProblem(trusted.path, user.uid, 'a+rx')
 			: `cannot start it as validator-user ${user.uid}:${user.gid}: ${messageOf(ended.output, 200) || ended.how}`;
 	}
 
-	/** Kills the process group afterwards in any case. @returns undefined on timeout */
+	/** Always kills the process group afterwards. @returns undefined on timeout. */
 	async #waitForExit(process: Confined, limitMs: number): Promise<ConfinedEnd | undefined> {
 		this.#process = process;
 		let timer: NodeJS.Timeout | undefined;
 		const late = new Promise<undefined>(resolve => {
 			timer = setTimeout(() => resolve(undefined), limitMs);
 		});
-		// A process that hangs in the kernel, where no signal reaches it, is not waited for either.
+		// The timeout also covers a process in uninterruptible sleep, which SIGKILL does not end.
 		const ended = await Promise.race([process.ended, late]);
 		clearTimeout(timer);
 		process.kill();
@@ -182,7 +193,7 @@ export class CommandRunner implements Runner {
 }
 
 const RUNNER = fileURLToPath(new URL(`runner-process${extname(import.meta.url)}`, import.meta.url));
-/** Of JavaScript's own memory. */
+/** Limit of the V8 heap. */
 const HEAP_MAX_MIB = 128;
 
 const moduleArgv = (
@@ -202,22 +213,22 @@ const moduleArgv = (
 const isAnswer = (message: unknown): message is RunnerAnswer =>
 	typeof message === 'object' && message !== null && 'kind' in message;
 
-/** A process that is ready to be asked. */
+/** A subprocess that has loaded its module. */
 interface Started {
 	readonly process: Confined;
 	readonly patterns: readonly string[];
 }
 
-/** A validator written in JavaScript, in a process of its own that stays and is asked again and again. */
+/** Runs a JavaScript validator in a long-lived subprocess, which is restarted after a failure. */
 export class ModuleRunner implements Runner {
 	readonly #file: string;
 	readonly #user: Unprivileged | undefined;
 	#started: Promise<Started | {readonly problem: string}> | undefined;
 	#process: Confined | undefined;
-	/** Waits for the process's next message, or for the reason why there is none. */
+	/** Receives the subprocess's next message, or the reason why none will come. */
 	#hear: (said: RunnerAnswer | {readonly problem: string}) => void = () => undefined;
 	#id = 0;
-	/** Incremented by `end`, so that a launch in progress can detect it. */
+	/** Incremented by `stop`, so that a launch in progress can detect it. */
 	#endCount = 0;
 
 	/** @param user undefined: the validator keeps hekafsd's credentials. */
@@ -236,17 +247,16 @@ export class ModuleRunner implements Runner {
 		if ('problem' in started) return {kind: 'failed', message: started.problem};
 		const {process} = started;
 		const id = ++this.#id;
-		const answer = this.#next(process, limitMs, `it took longer than ${limitMs / 1000} s`);
+		const answer = this.#next(process, limitMs, `timed out after ${limitMs / 1000} s`);
 		process.send({id, path, content, root});
 		const message = await answer;
 		if ('problem' in message) return this.#failed(message.problem);
-		if (message.kind !== 'answer' || message.id !== id) return this.#failed('it sent something of its own');
+		if (message.kind !== 'answer' || message.id !== id) return this.#failed('sent an unexpected IPC message');
 		return message.message === undefined
 			? {kind: 'accepted'}
 			: {kind: 'refused', message: messageOf(message.message) || 'refused'};
 	}
 
-	/** Starts a process before it is needed. */
 	prepare(): void {
 		void this.#start();
 	}
@@ -256,7 +266,7 @@ export class ModuleRunner implements Runner {
 		this.#started = undefined;
 		this.#process?.kill();
 		this.#process = undefined;
-		this.#hear({problem: 'it was ended'});
+		this.#hear({problem: 'stopped by hekafsd'});
 	}
 
 	#failed(message: string): ValidatorOutcome {
@@ -271,7 +281,7 @@ export class ModuleRunner implements Runner {
 	async #launch(): Promise<Started | {readonly problem: string}> {
 		const endCount = this.#endCount;
 		const trusted = await verifyBeforeStart(this.#file, START_MAX_MS);
-		if (endCount !== this.#endCount) return {problem: 'it was ended'};
+		if (endCount !== this.#endCount) return {problem: 'stopped by hekafsd'};
 		if ('problem' in trusted) {
 			this.end();
 			return trusted;
@@ -281,19 +291,20 @@ export class ModuleRunner implements Runner {
 			env: {},
 			onMessage: message => {
 				if (this.#process !== child) return;
-				this.#hear(isAnswer(message) ? message : {problem: 'it sent something of its own'});
+				this.#hear(isAnswer(message) ? message : {problem: 'sent an unexpected IPC message'});
 			},
 		});
 		this.#process = child;
-		// Once for each process, not for each question: a promise keeps all who wait for it, and the process may live for weeks.
+		// Subscribe once per process, not per job: a pending promise retains its callbacks, and the process may run for
+		// weeks.
 		void child.ended.then(({how, output}) => {
 			if (this.#process !== child) return;
 			const said = messageOf(output, 200);
 			this.#hear({problem: said === '' ? how : `${how}: ${said}`});
-			// One that ends between two questions is started again with the next one.
+			// If the process exits between jobs, the next job restarts it.
 			this.end();
 		});
-		const first = await this.#next(child, START_MAX_MS, `it was not ready within ${START_MAX_MS / 1000} s`);
+		const first = await this.#next(child, START_MAX_MS, `did not start within ${START_MAX_MS / 1000} s`);
 		const patterns =
 			'problem' in first
 				? {problem: first.problem}
@@ -306,13 +317,13 @@ export class ModuleRunner implements Runner {
 		return {process: child, patterns};
 	}
 
-	/** The process's next message, or why there is none. */
+	/** Waits for the subprocess's next message. Returns a `problem` on timeout or exit. */
 	async #next(
 		process: Confined,
 		limitMs: number,
 		late: string,
 	): Promise<RunnerAnswer | {readonly problem: string}> {
-		if (this.#process !== process) return {problem: 'it has ended'};
+		if (this.#process !== process) return {problem: 'the process has exited'};
 		return new Promise(resolve => {
 			const timer = setTimeout(() => resolve({problem: late}), limitMs);
 			this.#hear = said => {

@@ -98,7 +98,7 @@ export const verifyBeforeStart = async (
 			problem: `checking ${file} took longer than ${timeoutMs / 1000} s`,
 		});
 		void resolveTrustedPath(file)
-			.catch((error: unknown) => ({problem: `can't be read: ${String(error)}`}))
+			.catch((error: unknown) => ({problem: `cannot be read: ${String(error)}`}))
 			.then(resolve)
 			.finally(() => clearTimeout(timer));
 	});

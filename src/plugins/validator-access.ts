@@ -11,6 +11,6 @@ export const suffixBelow = (treeBase: string | undefined, root: string): string 
 	return treeBase !== undefined && root.startsWith(`${treeBase}/`) ? root.slice(treeBase.length) : undefined;
 };
 
-/** The message for a validator that its user cannot read. `mode` is the argument for chmod(1). */
+/** Builds the message for a validator that its user cannot read. `mode` is the argument for chmod(1). */
 export const accessProblem = (path: string, uid: number, mode: 'a+r' | 'a+rx'): string =>
 	`validators run as user ${uid}, who cannot access this file. Run: chmod ${mode} ${path}; chmod a+rx ${dirname(path)}`;

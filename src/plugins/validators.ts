@@ -1,7 +1,10 @@
-/** The validators of a folder: loaded, replaced when their files change, and asked about contents. */
+/**
+ * Loads the validators of a folder, reloads them when their files change, queues their jobs, and keeps the recent
+ * rejections.
+ */
 import {matcherOf} from '../util/globs.ts';
 import {pathText} from '../journal/log.ts';
-import {type Folder, type PluginFile, type PluginProblem, readFolder} from './folder.ts';
+import {digestPlugin, type Folder, type PluginFile, type PluginProblem, readFolder} from './folder.ts';
 import {
 	CommandRunner,
 	ModuleRunner,
@@ -11,14 +14,14 @@ import {
 } from './runners.ts';
 import {prepareValidatorUser, type TreeBase} from './validator-user.ts';
 
-/** How many contents wait for a validator at most, and for how long. */
+/** Maximum length of a validator's queue, and maximum time that a job may wait in it. */
 const QUEUE_MAX = 128;
 const WAIT_MAX_MS = 3000;
-/** The rest after the second failure in a row, and the longest one; it doubles in between. */
+/** Backoff after the second consecutive failure. It doubles with each further failure, up to the maximum. */
 const FIRST_REST_MS = 500;
 const LONGEST_REST_MS = 30_000;
 
-/** How long a validator rests after this many failures in a row. Pure. */
+/** Returns a validator's backoff in milliseconds after a number of consecutive failures. */
 export const restAfterFailures = (failures: number): number =>
 	failures < 2 ? 0 : Math.min(LONGEST_REST_MS, FIRST_REST_MS * 2 ** (failures - 2));
 
@@ -34,12 +37,14 @@ interface ValidatorCounts {
 	failed: number;
 }
 
-/** Asks a validator about one content after the other. Limits the waiting, and lets it rest when it fails repeatedly. */
+/** Runs the jobs of one validator in order, with a bounded queue and a backoff after repeated failures. */
 export class Validator {
 	readonly name: string;
 	readonly patterns: readonly string[];
+	/** Identifies the content of the validator's file, for comparison between nodes. */
+	readonly digest: string | undefined;
 	readonly counts: ValidatorCounts = {accepted: 0, refused: 0, failed: 0};
-	/** Why it gave no answer the last time; undefined when it did. */
+	/** Why the last job returned no result; undefined if it returned one. */
 	problem: string | undefined;
 	readonly matches: (path: string) => boolean;
 	readonly #runner: Runner;
@@ -50,7 +55,8 @@ export class Validator {
 	#failures = 0;
 	#retryAtMs = 0;
 
-	constructor(name: string, patterns: readonly string[], runner: Runner, limitMs: number) {
+	constructor(name: string, patterns: readonly string[], runner: Runner, limitMs: number, digest?: string) {
+		this.digest = digest;
 		this.name = name;
 		this.patterns = patterns;
 		this.matches = matcherOf(patterns);
@@ -58,10 +64,13 @@ export class Validator {
 		this.#limitMs = limitMs;
 	}
 
+	/**
+	 * Queues a job and waits for its outcome. A full queue, a long wait and a backoff all yield `failed`. Never rejects.
+	 */
 	async check(job: ValidatorJob): Promise<ValidatorOutcome> {
 		const outcome = await new Promise<ValidatorOutcome>(resolve => {
 			if (this.#queue.length >= QUEUE_MAX) {
-				resolve({kind: 'failed', message: `${QUEUE_MAX} other files wait for it`});
+				resolve({kind: 'failed', message: `queue is full (${QUEUE_MAX} files)`});
 				return;
 			}
 			const timer = setTimeout(() => this.#giveUp(waiting), WAIT_MAX_MS);
@@ -70,11 +79,11 @@ export class Validator {
 			void this.#serve();
 		});
 		if (this.#ended || outcome.kind === 'gone') return {kind: 'gone'};
-		this.counts[outcome.kind]++;
+		if (job.isDryRun !== true) this.counts[outcome.kind]++;
 		return outcome;
 	}
 
-	/** Ends it; questions that wait get no answer from it. */
+	/** Stops the validator. Queued jobs resolve as `gone`. */
 	end(): void {
 		this.#ended = true;
 		this.#runner.end();
@@ -87,7 +96,7 @@ export class Validator {
 	#giveUp(waiting: QueuedJob): void {
 		const at = this.#queue.indexOf(waiting);
 		if (at >= 0) this.#queue.splice(at, 1);
-		waiting.resolve({kind: 'failed', message: `it had other files to look at for ${WAIT_MAX_MS / 1000} s`});
+		waiting.resolve({kind: 'failed', message: `busy with other files for ${WAIT_MAX_MS / 1000} s`});
 	}
 
 	async #serve(): Promise<void> {
@@ -104,10 +113,12 @@ export class Validator {
 		const restMs = this.#retryAtMs - performance.now();
 		if (restMs > 0) {
 			const seconds = Math.ceil(restMs / 1000);
-			return {kind: 'failed', message: `${this.problem ?? 'it failed'}; it is asked again in ${seconds} s`};
+			return {kind: 'failed', message: `${this.problem ?? 'unknown error'}; next attempt in ${seconds} s`};
 		}
 		const outcome = await this.#runner.run(job, this.#limitMs);
-		if (outcome.kind === 'failed' && !this.#ended) {
+		if (job.isDryRun === true) {
+			if (outcome.kind === 'failed' && !this.#ended) this.#runner.prepare();
+		} else if (outcome.kind === 'failed' && !this.#ended) {
 			this.#failures++;
 			this.problem = outcome.message;
 			const rest = restAfterFailures(this.#failures);
@@ -121,14 +132,15 @@ export class Validator {
 	}
 }
 
+/** The value of `--validator-failure`. */
 export type FailurePolicy = 'refuse' | 'accept';
 export const FAILURE_POLICIES = ['refuse', 'accept'] as const satisfies readonly FailurePolicy[];
 
 interface ValidatorsOptions {
 	readonly directory: string;
-	/** How long one content may be checked. */
+	/** Timeout of one job. */
 	readonly limitMs: number;
-	/** Whether a content is accepted when its validator gives no answer. */
+	/** What happens to content if its validator returns no result. */
 	readonly onFailure: FailurePolicy;
 	/** The value of `--validator-user`: an account name or `UID:GID`. */
 	readonly user: string;
@@ -137,10 +149,19 @@ interface ValidatorsOptions {
 	readonly log: (text: string) => void;
 }
 
-/** Why a content is refused. */
+/** Why content was rejected. */
 interface ContentRefusal {
 	readonly validator: string;
 	readonly message: string;
+}
+
+/** One validator's result in a dry run. */
+export interface DryRunResult {
+	readonly name: string;
+	/** `failed`: the validator timed out, crashed or was too busy. */
+	readonly result: 'accepted' | 'rejected' | 'failed';
+	/** May quote the content or other files, so only root may see it. Null if accepted. */
+	readonly message: string | null;
 }
 
 interface Loaded {
@@ -149,13 +170,13 @@ interface Loaded {
 }
 
 /**
- * A file that can't be used. It is tried again even if it stays as it is: the fault may lie with a busy machine, or with a file that it
+ * A file that failed to load. It is retried even if unchanged, because the cause may be system load or a file that it
  * imports.
  */
 interface Unfit {
 	readonly stamp: string;
 	readonly problem: string;
-	/** How often in a row. */
+	/** Number of consecutive failures. */
 	readonly failures: number;
 	readonly retryAtMs: number;
 }
@@ -174,10 +195,11 @@ const loadRunner = async (
 	return patterns;
 };
 
+/** The validators of one folder. */
 export class Validators {
 	readonly #o: ValidatorsOptions;
 	readonly #loaded = new Map<string, Loaded>();
-	/** By name. */
+	/** Keyed by file name. */
 	readonly #unfit = new Map<string, Unfit>();
 	#folderProblems: readonly PluginProblem[] = [];
 
@@ -189,7 +211,7 @@ export class Validators {
 		return [...this.#loaded.values()].map(({validator}) => validator);
 	}
 
-	/** All patterns together. */
+	/** The union of all validators' patterns. */
 	get patterns(): readonly string[] {
 		return [...new Set(this.all.flatMap(({patterns}) => patterns))];
 	}
@@ -198,7 +220,10 @@ export class Validators {
 		return [...this.#folderProblems, ...[...this.#unfit].map(([name, {problem}]) => ({name, problem}))];
 	}
 
-	/** Looks at the folder. @returns whether other validators are in use than before */
+	/**
+	 * Rescans the folder, and loads, replaces or removes validators.
+	 * @returns Whether the loaded validators have changed.
+	 */
 	async renew(): Promise<boolean> {
 		const folder = await readFolder(this.#o.directory);
 		this.#noteProblems(folder);
@@ -212,17 +237,13 @@ export class Validators {
 	}
 
 	/**
-	 * Asks all validators that look at this path, at the same time.
-	 * @returns the first refusal; undefined: the content may be the file's
+	 * Runs all validators that match the path, in parallel.
+	 * @param path Relative to the root of the filesystem.
+	 * @param root A directory in which validators can read the tree; empty while nothing is mounted.
+	 * @returns The first rejection; undefined if the content may be saved.
 	 */
 	async check(path: string, content: Uint8Array, root: string): Promise<ContentRefusal | undefined> {
-		const asked = this.all.filter(validator => validator.matches(path));
-		const outcomes = await Promise.all(
-			asked.map(async validator => ({validator, outcome: await validator.check({path, content, root})})),
-		);
-		// Another one may have taken its place.
-		if (outcomes.some(({outcome}) => outcome.kind === 'gone')) return this.check(path, content, root);
-		for (const {validator, outcome} of outcomes) {
+		for (const {validator, outcome} of await this.#runMatching({path, content, root})) {
 			if (outcome.kind === 'accepted' || outcome.kind === 'gone') continue;
 			const {message} = outcome;
 			if (outcome.kind === 'refused') return {validator: validator.name, message};
@@ -233,8 +254,35 @@ export class Validators {
 		return undefined;
 	}
 
+	/**
+	 * Like `check`, but returns the result of every matching validator, ignores `--validator-failure`, and logs and counts nothing.
+	 * @returns The results in order of name; empty if no validator matches the path.
+	 */
+	async dryRun(path: string, content: Uint8Array, root: string): Promise<readonly DryRunResult[]> {
+		const outcomes = await this.#runMatching({path, content, root, isDryRun: true});
+		return outcomes
+			.map(({validator: {name}, outcome}): DryRunResult =>
+				'message' in outcome
+					? {name, result: outcome.kind === 'refused' ? 'rejected' : 'failed', message: outcome.message}
+					: {name, result: 'accepted', message: null},
+			)
+			.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+	}
+
+	/** Stops all validators. */
 	end(): void {
 		for (const name of [...this.#loaded.keys()]) this.#end(name, false);
+	}
+
+	/** Never returns the outcome `gone`: that validator may have been replaced, so the job is repeated. */
+	async #runMatching(
+		job: ValidatorJob,
+	): Promise<ReadonlyArray<{validator: Validator; outcome: ValidatorOutcome}>> {
+		const asked = this.all.filter(validator => validator.matches(job.path));
+		const outcomes = await Promise.all(
+			asked.map(async validator => ({validator, outcome: await validator.check(job)})),
+		);
+		return outcomes.some(({outcome}) => outcome.kind === 'gone') ? this.#runMatching(job) : outcomes;
 	}
 
 	#isToLoad({name, stamp}: PluginFile): boolean {
@@ -246,10 +294,10 @@ export class Validators {
 	#end(name: string, tell = true): void {
 		this.#loaded.get(name)?.validator.end();
 		this.#loaded.delete(name);
-		if (tell) this.#o.log(`validator ${name} is out of use`);
+		if (tell) this.#o.log(`validator ${name} unloaded`);
 	}
 
-	/** A version that can't be used does not take the place of one that can. @returns whether it is in use */
+	/** If a new version fails to load, the previous version stays loaded. @returns Whether the file was loaded. */
 	async #load(file: PluginFile): Promise<boolean> {
 		const {name, stamp} = file;
 		const loaded = await loadRunner(file, this.#o);
@@ -260,57 +308,65 @@ export class Validators {
 			const failures = (before?.failures ?? 0) + 1;
 			const retryAtMs = performance.now() + restAfterFailures(failures);
 			this.#unfit.set(name, {stamp, problem, failures, retryAtMs});
-			const instead = this.#loaded.has(name) ? '; the one before stays in use' : '';
-			if (problem !== before?.problem) this.#o.log(`validator ${name} can't be used: ${problem}${instead}`);
+			const instead = this.#loaded.has(name) ? '; keeping the previous version' : '';
+			if (problem !== before?.problem) this.#o.log(`validator ${name} failed to load: ${problem}${instead}`);
 			return false;
 		}
 		const {runner, patterns} = loaded;
+		const digest = await digestPlugin(file);
 		this.#unfit.delete(name);
 		this.#loaded.get(name)?.validator.end();
-		this.#loaded.set(name, {stamp, validator: new Validator(name, patterns, runner, this.#o.limitMs)});
-		this.#o.log(`validator ${name} looks at ${patterns.join(' ')}`);
+		this.#loaded.set(name, {
+			stamp,
+			validator: new Validator(name, patterns, runner, this.#o.limitMs, digest),
+		});
+		this.#o.log(`validator ${name} loaded for ${patterns.join(' ')}`);
 		return true;
 	}
 
 	#noteProblems({problems}: Folder): void {
 		const known = new Set(this.#folderProblems.map(({name, problem}) => `${name} ${problem}`));
 		for (const {name, problem} of problems)
-			if (!known.has(`${name} ${problem}`)) this.#o.log(`plugin ${name} is left out: ${problem}`);
+			if (!known.has(`${name} ${problem}`)) this.#o.log(`plugin ${name} skipped: ${problem}`);
 		this.#folderProblems = problems;
 	}
 }
 
-// The last contents that were refused on this node, for `.hekafs/rejected`.
+// The most recent rejections on this node, for `.hekafs/rejected`.
 
 const KEPT = 100;
-/** Users choose paths, and all texts of `.hekafs` share BOARD_MAX_BYTES. */
+/** Users control the length of paths, and all files in `.hekafs` share one fixed-size status buffer. */
 export const TEXT_MAX_BYTES = 256 * 1024;
 
+/** Content that a validator rejected. */
 export interface Rejection {
 	readonly timeMs: number;
 	readonly path: Uint8Array;
 	readonly validator: string;
 	readonly message: string;
 	readonly uid: number;
-	/** The handle through which it was written; undefined when it came by a new name. */
+	/** The handle that the content was written through; undefined for rename, link, mknod and truncate. */
 	readonly fh: number | undefined;
 }
 
-/** One refusal as a line of the log. Pure. */
+/** Formats a rejection as a log line. The support bundle masks log lines that start with "refused". */
 export const rejectionText = ({path, validator, message, uid}: Rejection): string =>
-	`refused ${pathText(path)} of user ${uid}: ${validator}: ${message}`;
+	`refused ${pathText(path)} from uid ${uid}: ${validator}: ${message}`;
 
+/** The last 100 rejections. */
 export class Rejections {
 	#kept: readonly Rejection[] = [];
 
+	/** Adds a rejection. It replaces an earlier rejection of the same handle. */
 	add(rejection: Rejection): void {
 		this.#withdraw(rejection.fh);
 		this.#kept = [...this.#kept, rejection].slice(-KEPT);
 	}
 
 	/**
-	 * Content that was refused has been accepted after all: a program may go on writing after it has closed a duplicate of its descriptor.
-	 * @returns whether there was such a refusal
+	 * Withdraws a handle's rejection because its content was accepted later. A process may keep writing after it closes
+	 * a duplicate of its descriptor.
+	 * @returns Whether the handle had a rejection.
 	 */
 	accepted(fh: number): boolean {
 		const before = this.#kept.length;
@@ -319,8 +375,8 @@ export class Rejections {
 	}
 
 	/**
-	 * Called when the handle is closed, since its number may be used again.
-	 * @returns the refusal that stands
+	 * Detaches a rejection from its handle when the handle is closed, because the number may be reused.
+	 * @returns The final rejection, if the handle had one.
 	 */
 	settle(fh: number): Rejection | undefined {
 		const found = this.#kept.find(each => each.fh === fh);
@@ -328,7 +384,10 @@ export class Rejections {
 		return found;
 	}
 
-	/** A line each, oldest first: time, path, validator, message; tabs between. The last ones, up to TEXT_MAX_BYTES. */
+	/**
+	 * One line per rejection, oldest first, with tab-separated time, path, validator and message. Old lines are dropped
+	 * to fit TEXT_MAX_BYTES.
+	 */
 	get text(): string {
 		const lines = this.#kept.map(
 			({timeMs, path, validator, message}) =>

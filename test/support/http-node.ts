@@ -1,4 +1,4 @@
-/** A node's HTTP server on a free port and a temporary socket, with handlers that record what they are asked. */
+/** Runs a node's HTTP server on a free port and a temporary socket, with handlers that record their calls. */
 import {once} from 'node:events';
 import {mkdtemp, rm} from 'node:fs/promises';
 import {type RequestListener} from 'node:http';
@@ -62,7 +62,7 @@ export interface Call {
 	readonly request?: unknown;
 }
 
-/** Control that says what it is asked; `answer` may wait, report progress or throw. */
+/** Creates control handlers that record their calls. `onCall` may wait, report progress or throw. */
 export const recordingControl = (
 	calls: Call[],
 	answer: (name: string, context: ControlContext) => Promise<void> = async () => Promise.resolve(),
@@ -84,6 +84,7 @@ export const recordingControl = (
 		history: async (request, context) => await act('history', request, context),
 		version: async (request, context) => await act('version', request, context),
 		gone: async (request, context) => await act('gone', request, context),
+		validate: async (request, context) => await act('validate', request, context),
 		log: async (request, context) => await act('log', request, context),
 		plan: async () =>
 			Promise.resolve({
@@ -94,6 +95,7 @@ export const recordingControl = (
 	};
 };
 
+/** Creates peer handlers that record their calls. */
 export const recordingPeers = (calls: Call[]): PeerRequests => {
 	const act = async (name: string, request: unknown): Promise<{done: string}> => {
 		calls.push({name, request});
@@ -152,14 +154,14 @@ const recordingTrust = (calls: Call[], credentials: Credentials): HttpServerOpti
 let keys: Promise<readonly [NodeKey, NodeKey]> | undefined;
 let keyring: Keyring | undefined;
 
-/** Fresh replicas of one keyring that lists NODE_A, which `startNode` starts, and NODE_B. */
+/** Returns fresh credentials for NODE_A, which `startNode` runs, and NODE_B. Their keyrings list both nodes. */
 export const memberCredentials = async (): Promise<Record<'a' | 'b', ReturnType<typeof credentialsOf>>> => {
 	const [a, b] = await (keys ??= Promise.all([newKey(), newKey()]));
 	keyring ??= keyringOf([NODE_A, a], [NODE_B, b]);
 	return {a: credentialsOf(a, keyring), b: credentialsOf(b, keyring)};
 };
 
-/** A client of a server on loopback; by default it has the key of NODE_B. */
+/** Creates a client for a server on loopback. It uses the key of NODE_B by default. */
 export const clientOf = async (port: number, credentials?: Credentials): Promise<PeerClient> =>
 	new PeerClient({
 		credentials: credentials ?? (await memberCredentials()).b,
@@ -187,6 +189,7 @@ export interface HttpNode extends AsyncDisposable {
 	readonly calls: Call[];
 }
 
+/** Starts the HTTP server of NODE_A. `changes` overrides the default handlers and options. */
 export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promise<HttpNode> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	const calls: Call[] = [];
@@ -231,7 +234,7 @@ export const startNode = async (changes: Partial<HttpServerOptions> = {}): Promi
 	};
 };
 
-/** Sends raw bytes, then collects what comes back until the other side closes or `timeoutMs` passes. */
+/** Sends raw bytes and collects the response until the connection closes or `timeoutMs` passes. */
 export const rawExchange = async (port: number, bytes: string | Buffer, timeoutMs = 3000): Promise<string> =>
 	await new Promise(resolve => {
 		const chunks: Buffer[] = [];

@@ -1,9 +1,9 @@
-/** The whole status page: its style, its script, and the headers that keep foreign content out. */
+/** Renders the status page as a complete HTML document, and defines its style, script and security headers. */
 import {createHash} from 'node:crypto';
 import {Html, markup, sectionsOf} from './sections.ts';
 import {type PageState} from './source.ts';
 
-/** One column on narrow screens; colours for light and dark, never alone: words say it too. */
+/** Uses one column on narrow screens and supports dark mode. Every state is shown in words as well as in colour. */
 const STYLE = `
 :root {
 	color-scheme: light dark;
@@ -33,27 +33,24 @@ main { display: grid; gap: 1rem; margin: 1rem 0; }
 section { background: var(--card); border: 1px solid var(--line); border-radius: .5rem; padding: 1rem; min-width: 0; }
 section > :last-child > :last-child, section > :last-child p:last-child { margin-bottom: 0; }
 #reasons:empty { display: none; }
-#verdict { padding: 0; border: 0; background: none; }
-.verdict { padding: 1rem; border-radius: .5rem; border-left: .5rem solid; }
-.verdict h2 { font-size: 1.5rem; line-height: 1.2; }
-.healthy { background: var(--good-back); border-color: var(--good); }
-.healthy h2 { color: var(--good); }
-.degraded, .switching { background: var(--warn-back); border-color: var(--warn); }
-.degraded h2, .switching h2 { color: var(--warn); }
-.refusing { background: var(--bad-back); border-color: var(--bad); }
-.refusing h2 { color: var(--bad); }
+#status { padding: 0; overflow: hidden; }
+#status dl { padding: .5rem 1rem; border-left: .5rem solid transparent; }
+.health div { align-items: baseline; }
+.health dd { font-size: 1.5rem; font-weight: bold; }
+#status .healthy { background: var(--good-back); border-color: var(--good); color: var(--good); }
+#status .degraded, #status .switching { background: var(--warn-back); border-color: var(--warn); color: var(--warn); }
+#status .refusing { background: var(--bad-back); border-color: var(--bad); color: var(--bad); }
 .reasons { list-style: none; margin: 0; padding: 0; }
 .reasons li + li { border-top: 1px solid var(--line); padding-top: .75rem; margin-top: .75rem; }
-.remedy { margin-bottom: 0; }
-code, .code, .uuid { font: .85em/1.4 ui-monospace, monospace; }
-code, .code { background: var(--code); border-radius: .25rem; padding: .1em .35em; }
-.code, .uuid, dt, thead th, #live, footer { color: var(--soft); }
-.uuid { font-weight: normal; }
-.note { font-size: .85rem; color: var(--warn); }
-.note::before { content: '· '; }
+.remedy { margin: 0 0 0 1rem; }
+code, .uuid { font: .85em/1.4 ui-monospace, monospace; }
+code { background: var(--code); border-radius: .25rem; padding: .1em .35em; }
+.uuid, dt, thead th, #live, footer { color: var(--soft); }
+.note { display: block; font-size: .85rem; color: var(--warn); }
 .good { color: var(--good); }
 .bad { color: var(--bad); }
-.good, .bad { white-space: nowrap; }
+.warn { color: var(--warn); }
+td { overflow-wrap: normal; }
 table { border-collapse: collapse; width: 100%; }
 th, td { text-align: left; vertical-align: top; padding: .4rem .75rem .4rem 0; }
 tbody tr { border-top: 1px solid var(--line); }
@@ -72,7 +69,7 @@ progress { display: block; width: 100%; height: 1rem; margin-top: .25rem; accent
 footer nav a { margin-right: 1rem; }
 @media (min-width: 52rem) {
 	main { grid-template-columns: 1fr 1fr; align-items: start; }
-	#verdict, #reasons, .wide { grid-column: 1 / -1; }
+	#status, #reasons, .wide { grid-column: 1 / -1; }
 }
 @media (max-width: 30rem) {
 	body { padding: .75rem; }
@@ -82,23 +79,23 @@ footer nav a { margin-right: 1rem; }
 }
 `;
 
-/** The script of the status page, as text for browsers: replaces the sections that the events bring. */
+/** Runs in the browser and replaces sections as server-sent events arrive. */
 const SCRIPT = `
 'use strict';
 (() => {
 	const live = document.getElementById('live');
-	const say = (text, stale) => {
+	const setLiveStatus = (text, stale) => {
 		if (live.textContent !== text) live.textContent = text;
 		document.body.classList.toggle('stale', stale);
 	};
-	const put = (id, html) => {
+	const replaceSection = (id, html) => {
 		if (id === 'title') {
 			document.title = new DOMParser().parseFromString(html, 'text/html').body.textContent;
 			return;
 		}
 		const element = document.getElementById(id);
 		if (element === null) return;
-		// A link that has the focus keeps it when its section is replaced.
+		// Restore the focus of a link after its section is replaced.
 		const focus = element.contains(document.activeElement) ? document.activeElement.getAttribute('href') : null;
 		element.innerHTML = html;
 		if (focus !== null) element.querySelector('a[href="' + CSS.escape(focus) + '"]')?.focus();
@@ -109,12 +106,12 @@ const SCRIPT = `
 		events.addEventListener('sections', event => {
 			const {time, sections} = JSON.parse(event.data);
 			last = time;
-			for (const [id, html] of Object.entries(sections)) put(id, html);
-			say('Live', false);
+			for (const [id, html] of Object.entries(sections)) replaceSection(id, html);
+			setLiveStatus('Live', false);
 		});
 		events.addEventListener('error', () => {
-			say('No answer from hekafsd: this is the state of ' + last, true);
-			// The browser reconnects by itself after a lost connection, but not after a refusal.
+			setLiveStatus('Connection to hekafsd lost. Last update: ' + last, true);
+			// The browser reconnects after a lost connection, but not after an HTTP error.
 			if (events.readyState === EventSource.CLOSED) setTimeout(connect, 5000);
 		});
 	};
@@ -124,7 +121,7 @@ const SCRIPT = `
 
 const hashOf = (text: string): string => `'sha256-${createHash('sha256').update(text).digest('base64')}'`;
 
-/** Style and script are part of the page and allowed by their hash; nothing else is loaded, run, framed or sent. */
+/** The content security policy allows only the inline style and script, by hash, and requests to this origin. */
 export const PAGE_HEADERS: Readonly<Record<string, string>> = {
 	'content-security-policy': [
 		"default-src 'none'",
@@ -142,7 +139,7 @@ export const PAGE_HEADERS: Readonly<Record<string, string>> = {
 	vary: 'accept',
 };
 
-/** The page, complete without its script. */
+/** Renders the page. The result is complete without JavaScript. */
 export const pageText = (state: PageState): string => {
 	const {hostname} = state.report.node;
 	const sections = sectionsOf(state);
@@ -163,20 +160,22 @@ export const pageText = (state: PageState): string => {
 			<body>
 				<header>
 					<h1>HekaFS on ${hostname}</h1>
-					<p id="live" role="status">As of ${state.report.time.slice(11, 19)} UTC: reload for news</p>
+					<p id="live" role="status">As of ${state.report.time.slice(11, 19)} UTC. Reload to update.</p>
 				</header>
 				<main>
-					<section id="verdict" aria-live="polite" aria-label="State">${new Html(sections.verdict)}</section>
+					<section id="status" aria-label="Status">
+						<div id="health" aria-live="polite">${new Html(sections.health)}</div>
+						<div id="summary">${new Html(sections.summary)}</div>
+					</section>
+					${section('nodes', 'Nodes', true)}
 					<div id="reasons">${new Html(sections.reasons)}</div>
-					${section('servers', 'Config servers', true)} ${section('heals', 'Heals', true)}
-					${section('members', 'Other members')} ${section('facts', 'This node')}
-					${section('changes', 'Last changes', true)}
+					${section('changes', 'Recent changes')} ${section('details', 'This node')}
 				</main>
 				<footer>
-					<nav aria-label="For programs">
-						<a href="/v1/status">State as JSON</a> <a href="/metrics">Figures for Prometheus</a>
+					<nav aria-label="Machine-readable status">
+						<a href="/v1/status">Status as JSON</a> <a href="/metrics">Prometheus metrics</a>
 					</nav>
-					<p>More on the node: <code>hfs_config status</code>. Made at <time>${state.report.time}</time>.</p>
+					<p>For a full diagnosis, run <code>hfs_config doctor</code> on the node. Generated at <time>${state.report.time}</time>.</p>
 				</footer>
 				<script>${new Html(SCRIPT)}</script>
 			</body>

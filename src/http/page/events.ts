@@ -1,29 +1,29 @@
-/** Server-sent events for the status page: each client gets the sections that have changed since it last got them. */
+/** Server-sent events for the status page. Each client receives only the sections that have changed. */
 import {type ServerResponse} from 'node:http';
 import createDebug from 'debug';
 import {HttpError} from '../answers.ts';
 
 const debug = createDebug('hekafs:http');
 
-/** The most readers at once: browsers of a few admins. Others are told to come again. */
+/** Maximum number of concurrent clients; further ones get a 503. */
 export const MAX_WATCHERS = 32;
-/** How often changes are looked for. */
+/** How often the sections are compared. */
 const LOOK_MS = 500;
-/** Each connection gets a line at least this often, so that both sides notice when it is lost. */
+/** Heartbeats let both sides detect a lost connection. */
 const HEARTBEAT_MS = 10_000;
 /** A client with more unread data than this is disconnected. */
 const MAX_UNSENT_BYTES = 256 * 1024;
 
 export interface WatchOptions {
-	/** The sections as they are now, by id. */
+	/** Returns the current HTML of each section, by element ID. */
 	readonly sections: () => Readonly<Record<string, string>>;
-	/** Aborted when the client goes away or the server closes. */
+	/** Aborted when the client disconnects or the server closes. */
 	readonly signal: AbortSignal;
 	readonly lookMs?: number;
 	readonly heartbeatMs?: number;
 }
 
-/** The clients of one server. */
+/** The event streams of one server. */
 export class Watchers {
 	#count = 0;
 
@@ -32,16 +32,16 @@ export class Watchers {
 	}
 
 	/**
-	 * Answers with events until the client goes away, reads too slowly, or the server closes.
-	 * @throws HttpError 503 when there are MAX_WATCHERS already
+	 * Streams events until the client disconnects or reads too slowly, or the server closes.
+	 * @throws HttpError 503 if there are already MAX_EVENT_CLIENTS clients.
 	 */
 	watch(response: ServerResponse, options: WatchOptions): void {
 		const {sections, signal, lookMs = LOOK_MS, heartbeatMs = HEARTBEAT_MS} = options;
 		if (this.#count >= MAX_WATCHERS)
 			throw new HttpError(
 				503,
-				`${MAX_WATCHERS} browsers watch already`,
-				'Close one, or reload the page now and then.',
+				`too many status page clients (limit ${MAX_WATCHERS})`,
+				'Close another status page, or reload this one manually.',
 				{
 					'retry-after': '10',
 				},

@@ -1,11 +1,11 @@
-/** The parts of the status page, in the order of `hfs_config status`: what is wrong, what to do, then the facts. Pure. */
+/** Renders the sections of the status page, in the layout of `hfs_config status`: summary, nodes, then reasons with remedies. */
 import {indispensableServers} from '../../membership/indispensable.ts';
 import {type Reason} from '../../membership/reason.ts';
-import {brickWord, connectionWord, healsAmong} from '../../membership/report-text.ts';
 import {type StatusReport} from '../../membership/report.ts';
 import {type PageChange, type PageState} from './source.ts';
+import {listStatusNodes, type StatusNode, summarizeStatus} from './summary.ts';
 
-/** A piece of HTML that is safe to put into another. */
+/** Trusted HTML, which `markup` inserts without escaping. */
 export class Html {
 	readonly text: string;
 
@@ -22,211 +22,125 @@ const ESCAPES: Readonly<Record<string, string>> = {
 	"'": '&#39;',
 };
 
-/** Escapes text for HTML and for quoted attributes. Control characters, which HTML can't represent, become spaces. */
+/** Escapes text for HTML and for quoted attributes. Control characters, which HTML cannot represent, become spaces. */
 const escapeHtml = (text: string): string =>
 	text
-		// oxlint-disable-next-line no-control-regex -- removing them is the point
+		// oxlint-disable-next-line no-control-regex -- the pattern must match control characters
 		.replaceAll(/[\u0000-\u001f\u007f-\u009f]/g, ' ')
 		.replaceAll(/[&<>"']/g, character => ESCAPES[character]!);
 
 export type HtmlPart = string | number | Html | readonly Html[];
 
-const partText = (part: HtmlPart): string => {
+const renderPart = (part: HtmlPart): string => {
 	if (part instanceof Html) return part.text;
 	return typeof part === 'object' ? part.map(each => each.text).join('') : escapeHtml(String(part));
 };
 
-/** Keeps the template's own text, and escapes its values. Attributes must be quoted in the template. */
+/** A template tag that escapes all values except `Html`. Attribute values must be quoted in the template. */
 export const markup = (texts: TemplateStringsArray, ...parts: readonly HtmlPart[]): Html =>
-	new Html(texts.map((text, i) => text + (i < parts.length ? partText(parts[i]!) : '')).join(''));
+	new Html(texts.map((text, i) => text + (i < parts.length ? renderPart(parts[i]!) : '')).join(''));
 
-const NOTHING = new Html('');
+const EMPTY = new Html('');
 
-interface HealthDisplay {
-	readonly mark: string;
-	readonly title: string;
-	readonly more: string;
-}
+const HEALTH = {
+	healthy: {symbol: '\u2713', text: 'healthy'},
+	degraded: {symbol: '!', text: 'degraded (writes allowed)'},
+	refusing: {symbol: '\u2715', text: 'refusing writes'},
+	switching: {symbol: '\u2026', text: 'writes paused for a change or repair'},
+} as const;
 
-const HEALTH: Readonly<Record<StatusReport['health'], HealthDisplay>> = {
-	healthy: {
-		mark: '✓',
-		title: 'Healthy',
-		more: 'Writes are admitted, all servers are up and nothing is pending.',
-	},
-	degraded: {mark: '!', title: 'Degraded', more: 'Writes are admitted; redundancy is not complete.'},
-	refusing: {mark: '✕', title: 'Writes are refused', more: 'No file can be changed.'},
-};
+const displayedHealth = ({health, gate}: StatusReport): keyof typeof HEALTH =>
+	gate.state === 'switching' ? 'switching' : health;
 
-const SWITCHING: HealthDisplay = {
-	mark: '…',
-	title: 'Writes wait',
-	more: 'For a change or a repair, which takes seconds as a rule.',
-};
-
-const looksOf = ({health, gate}: StatusReport): HealthDisplay =>
-	gate.state === 'switching' ? SWITCHING : HEALTH[health];
-
-/** `2026-01-02T03:04:05.678Z` as `2026-01-02 03:04:05 UTC`. */
-const time = (iso: string): Html =>
+/** Renders `2026-01-02T03:04:05.678Z` as `2026-01-02 03:04:05 UTC`. */
+const renderTime = (iso: string): Html =>
 	markup`<time datetime="${iso}">${iso.replace('T', ' ').replace(/(\.\d+)?Z$/, ' UTC')}</time>`;
 
-/** Text with commands between backticks. */
-const prose = (text: string): readonly Html[] =>
+/** Renders text in which backticks enclose commands. */
+const renderProse = (text: string): readonly Html[] =>
 	text.split('`').map((part, i) => (i % 2 === 1 ? markup`<code>${part}</code>` : markup`${part}`));
 
-const reason = ({code, text, remedy}: Reason): Html =>
-	markup`<li>
-		<p>${prose(text)} <span class="code">${code}</span></p>
-		<p class="remedy"><strong>What to do:</strong> ${prose(remedy)}</p>
-	</li>`;
-
-/** Screen readers read this part out when it changes, so it contains nothing that changes all the time. */
-const verdict = ({report}: PageState): Html => {
-	const {mark, title, more} = looksOf(report);
-	const kind = report.gate.state === 'switching' ? 'switching' : report.health;
-	return markup`<div class="verdict ${kind}">
-		<h2><span class="mark" aria-hidden="true">${mark}</span> ${title}</h2>
-		<p>${more}</p>
-	</div>`;
-};
-
-const reasons = ({report}: PageState): Html =>
-	report.reasons.length === 0
-		? NOTHING
-		: markup`<section aria-labelledby="reasons-heading">
-			<h2 id="reasons-heading">What is wrong, and what to do</h2>
-			<ul class="reasons">${report.reasons.map(reason)}</ul>
-		</section>`;
-
-/** The page of another node; an address with a colon is IPv6. */
-const pageOf = (address: string, port: number): string =>
-	`http://${address.includes(':') ? `[${address}]` : address}:${port}/`;
-
-const nodeCell = (
-	state: PageState,
-	{uuid, address}: {readonly uuid: string; readonly address: string},
-	note = '',
-): Html => {
-	const name =
-		uuid === state.report.node.uuid
-			? markup`<strong>${address}</strong> (this node)`
-			: markup`<a href="${pageOf(address, state.peerPort)}">${address}</a>`;
-	const noted = note === '' ? NOTHING : markup` <span class="note">${note}</span>`;
-	return markup`<th scope="row">${name}${noted}<br /><span class="uuid">${uuid}</span></th>`;
-};
-
-const said = (good: boolean, text: string): Html =>
-	markup`<td><span class="${good ? 'good' : 'bad'}">${good ? '✓' : '✕'} ${text}</span></td>`;
-
-const servers = (state: PageState): Html => {
-	const {report, markers} = state;
-	if (report.backend === 'local') return markup`<p>A local directory: there are no servers.</p>`;
-	if (report.servers.length === 0) return markup`<p>There are no config servers yet.</p>`;
-	const up = new Set(report.servers.filter(server => server.up).map(server => server.uuid));
-	const needed = new Set<string>(report.set === null ? [] : indispensableServers(report.set, up));
-	const marker = (has: boolean): Html =>
-		markers === undefined ? markup`<td>not known</td>` : said(has, has ? 'there' : 'missing');
-	const rows = report.servers.map(
-		server =>
-			markup`<tr>
-				${nodeCell(state, server, needed.has(server.uuid) ? 'no quorum without it' : '')}
-				${said(server.up, brickWord(report, server))}
-				${marker(markers?.has(server.uuid) === true)}
-			</tr>`,
-	);
-	const inSet = new Set(report.servers.map(server => server.uuid));
-	const foreign = [...(markers ?? [])]
-		.filter(uuid => !inSet.has(uuid))
-		.map(
-			uuid =>
-				markup`<tr>
-					<th scope="row"><span class="uuid">${uuid}</span></th>
-					<td>not in the set</td>
-					${said(false, 'there')}
-				</tr>`,
-		);
-	return markup`<table>
-		<thead>
-			<tr>
-				<th scope="col">Server</th>
-				<th scope="col">Brick</th>
-				<th scope="col">Marker</th>
-			</tr>
-		</thead>
-		<tbody>
-			${rows}${foreign}
-		</tbody>
-	</table>`;
-};
-
-const heals = ({report, healsPeak}: PageState): Html => {
-	if (report.backend === 'local') return markup`<p>Nothing to heal: there is one copy.</p>`;
-	if (report.heals === null) return markup`<p>Not known.</p>`;
-	const {pending, splitBrain} = report.heals;
-	const among = healsAmong(report);
-	const split =
-		splitBrain === 0
-			? NOTHING
-			: markup`<p><span class="bad">&#x2715; ${splitBrain} in split brain</span></p>`;
-	if (pending === 0) return markup`<p>Nothing is pending${among}.</p>${split}`;
-	const most = Math.max(healsPeak, pending);
-	return markup`<p>
-			<label
-				>${pending} of ${most} entries wait for a heal${among}
-				<progress max="${most}" value="${most - pending}"></progress
-			></label>
-		</p>
-		${split}`;
-};
-
-const fact = (name: string, value: Html): Html =>
+const renderField = (label: string, value: HtmlPart): Html =>
 	markup`<div>
-		<dt>${name}</dt>
+		<dt>${label}</dt>
 		<dd>${value}</dd>
 	</div>`;
 
-const GATE = {open: 'open', switching: 'switching', refusing: 'closed'} as const;
-
-const copyText = ({copy}: StatusReport): Html => {
-	if (copy === null) return markup`none is kept`;
-	if (copy.checkedAt === null) return markup`none yet`;
-	return markup`${copy.serving ? 'reads come from it; ' : ''}${copy.files} files, as of
-	${time(copy.checkedAt)}`;
-};
-
-const facts = ({report}: PageState): Html => {
-	const {brick, gate, set} = report;
-	const brickText =
-		brick === null ? 'none' : `${brick.running ? 'running' : 'not running'}, port ${brick.port}`;
-	const ofGluster = markup`${fact('Verdict', markup`mounted servers and markers: ${report.verdict}`)}
-	${fact('Filesystem', markup`<span class="uuid">${report.filesystemId ?? 'none yet'}</span>`)}
-	${fact('Epoch', markup`${set?.epoch ?? 'none'}`)}${fact('Brick', markup`${brickText}`)}
-	${fact('Copy', copyText(report))}`;
-	return markup`<dl>
-		${fact('Gate', markup`${GATE[gate.state]} since ${time(gate.since)}`)}
-		${fact('Mounted at', markup`<code>${report.mountpoint}</code>`)}
-		${report.backend === 'local' ? fact('Backend', markup`a local directory, not replicated`) : ofGluster}
-		${fact('Node', markup`<span class="uuid">${report.node.uuid}</span>`)}
-		${fact('Version', markup`${report.version}`)}
+/** Screen readers announce every change of this section, so it contains no counters or times. */
+const renderHealth = ({report}: PageState): Html => {
+	const health = displayedHealth(report);
+	const {symbol, text} = HEALTH[health];
+	return markup`<dl class="health ${health}">
+		${renderField('Health', markup`<span aria-hidden="true">${symbol}</span> ${text}`)}
 	</dl>`;
 };
 
-const members = (state: PageState): Html => {
-	const rows = state.report.members.map(
-		member =>
-			markup`<tr>
-				${nodeCell(state, {uuid: member.uuid, address: member.addresses[0] ?? member.uuid})}
-				${said(member.connected && member.answers !== false, connectionWord(member))}
-			</tr>`,
+const renderHealProgress = ({report, healsPeak}: PageState): Html => {
+	const pending = report.heals?.pending ?? 0;
+	if (pending === 0) return EMPTY;
+	const total = Math.max(healsPeak, pending);
+	return markup`<progress aria-label="Heal progress" max="${total}" value="${total - pending}"></progress>`;
+};
+
+const renderSummary = (state: PageState): Html => {
+	const fields = summarizeStatus(state.report).map(({label, text, isCritical}) => {
+		const value = isCritical === true ? markup`<strong class="bad">${text}</strong>` : markup`${text}`;
+		return renderField(label, label === 'Heals' ? [value, renderHealProgress(state)] : value);
+	});
+	return markup`<dl>${fields}</dl>`;
+};
+
+const pageUrl = (address: string, port: number): string =>
+	`http://${address.includes(':') ? `[${address}]` : address}:${port}/`;
+
+/** The resolution is one minute, because each update of the table clears the reader's text selection. */
+const formatAge = (ageMs: number): string => {
+	const minutes = Math.floor(ageMs / 60_000);
+	if (minutes < 1) return '<1m ago';
+	if (minutes < 60) return `${minutes}m ago`;
+	return minutes < 24 * 60 ? `${Math.floor(minutes / 60)}h ago` : `${Math.floor(minutes / (24 * 60))}d ago`;
+};
+
+const renderNodeRow = (state: PageState, node: StatusNode, notes: readonly string[]): Html => {
+	const {report, contacts, peerPort} = state;
+	const contact = contacts?.find(({uuid}) => uuid === node.uuid);
+	const [version, lastSeen] =
+		node.uuid === report.node.uuid
+			? [report.version, '']
+			: [contact?.version ?? '-', contact === undefined ? '-' : formatAge(contact.ageMs)];
+	const link =
+		node.address === undefined
+			? markup`${node.name}`
+			: markup`<a href="${pageUrl(node.address, peerPort)}">${node.name}</a>`;
+	const style = node.state === 'up' ? 'good' : node.state === 'down' ? 'bad' : 'warn';
+	return markup`<tr>
+		<th scope="row" title="${node.uuid}">${link}${notes.map(note => markup` <span class="note">${note}</span>`)}</th>
+		<td>${node.role}</td>
+		<td class="${style}">${node.state}</td>
+		<td>${version}</td>
+		<td>${lastSeen}</td>
+	</tr>`;
+};
+
+const NODE_COLUMNS = ['Node', 'Role', 'State', 'Version', 'Last seen'];
+
+const renderNodes = (state: PageState): Html => {
+	const {report, markers} = state;
+	if (report.backend === 'local') return markup`<p>The local backend has no other nodes.</p>`;
+	const up = new Set(report.servers.filter(server => server.up).map(server => server.uuid));
+	const needed = new Set<string>(report.set === null ? [] : indispensableServers(report.set, up));
+	const withoutMarker = new Set<string>(
+		report.servers.filter(({uuid}) => markers?.has(uuid) === false).map(({uuid}) => uuid),
 	);
-	if (rows.length === 0) return markup`<p>There are no others.</p>`;
+	const rows = listStatusNodes(report).map(node =>
+		renderNodeRow(state, node, [
+			...(needed.has(node.uuid) ? ['needed for quorum'] : []),
+			...(withoutMarker.has(node.uuid) ? ['marker missing'] : []),
+		]),
+	);
 	return markup`<table>
 		<thead>
-			<tr>
-				<th scope="col">Member</th>
-				<th scope="col">glusterd</th>
-			</tr>
+			<tr>${NODE_COLUMNS.map(column => markup`<th scope="col">${column}</th>`)}</tr>
 		</thead>
 		<tbody>
 			${rows}
@@ -234,42 +148,85 @@ const members = (state: PageState): Html => {
 	</table>`;
 };
 
-/** The name of a node for people. */
-const nameOf = ({node, servers: set, members: others}: StatusReport, uuid: string): string =>
+const renderReason = ({code, text, remedy}: Reason): Html =>
+	markup`<li>
+		<p><strong>${code}:</strong> ${renderProse(text)}</p>
+		<p class="remedy">${renderProse(remedy)}</p>
+	</li>`;
+
+const renderReasons = ({report}: PageState): Html =>
+	report.reasons.length === 0
+		? EMPTY
+		: markup`<section aria-labelledby="reasons-heading">
+				<h2 id="reasons-heading">Problems</h2>
+				<ul class="reasons">${report.reasons.map(renderReason)}</ul>
+			</section>`;
+
+const describeMirror = ({copy}: StatusReport): Html => {
+	if (copy === null) return markup`disabled`;
+	return copy.checkedAt === null ? markup`not created yet` : markup`as of ${renderTime(copy.checkedAt)}`;
+};
+
+const renderDetails = ({report}: PageState): Html => {
+	const {brick, gate} = report;
+	const gateState = gate.state === 'refusing' ? 'closed' : gate.state;
+	const brickState =
+		brick === null ? 'none' : `${brick.running ? 'running' : 'not running'}, port ${brick.port}`;
+	const glusterFields = [
+		renderField('Filesystem', markup`<span class="uuid">${report.filesystemId ?? 'none yet'}</span>`),
+		renderField('Brick', brickState),
+		renderField('Mirror', describeMirror(report)),
+	];
+	return markup`<dl>
+		${renderField('UUID', markup`<span class="uuid">${report.node.uuid}</span>`)}
+		${renderField('Version', report.version)}
+		${renderField('Gate', markup`${gateState} since ${renderTime(gate.since)}`)}
+		${report.backend === 'local' ? EMPTY : glusterFields}
+	</dl>`;
+};
+
+const findNodeName = ({node, servers, members}: StatusReport, uuid: string): string =>
 	uuid === node.uuid
 		? node.hostname
-		: (set.find(server => server.uuid === uuid)?.address ??
-			others.find(member => member.uuid === uuid)?.addresses[0] ??
+		: (servers.find(server => server.uuid === uuid)?.address ??
+			members.find(member => member.uuid === uuid)?.addresses[0] ??
 			uuid);
 
-const changes = ({report, changes: list}: PageState): Html => {
-	if (list === undefined) return markup`<p>Not shown here.</p>`;
-	if (list.length === 0) return markup`<p>None since hekafsd was started.</p>`;
-	const row = ({timeMs, node, operation, names}: PageChange): Html => {
-		const what = names === undefined ? NOTHING : markup` <code>${names.path}</code> by ${names.user}`;
+const renderChanges = ({report, changes}: PageState): Html => {
+	if (changes === undefined) return markup`<p>Hidden by the page-changes setting.</p>`;
+	if (changes.length === 0) return markup`<p>None since hekafsd started.</p>`;
+	const renderChange = ({timeMs, node, operation, names}: PageChange): Html => {
+		const detail = names === undefined ? EMPTY : markup` <code>${names.path}</code> by ${names.user}`;
 		return markup`<li>
-			${time(new Date(timeMs).toISOString())} <strong>${operation}</strong>${what} on ${nameOf(report, node)}
+			${renderTime(new Date(timeMs).toISOString())} <strong>${operation}</strong>${detail} on ${findNodeName(report, node)}
 		</li>`;
 	};
 	return markup`<ol class="changes">
-		${list.map(row)}
+		${changes.map(renderChange)}
 	</ol>`;
 };
 
-/** The title in tabs and lists of windows. */
-const title = ({report}: PageState): Html =>
-	markup`${looksOf(report).title} · ${report.node.hostname} · HekaFS`;
+const renderTitle = ({report}: PageState): Html =>
+	markup`${report.node.hostname}: ${HEALTH[displayedHealth(report)].text} · HekaFS`;
 
-const SECTIONS = {title, verdict, reasons, servers, heals, facts, members, changes} as const;
-export type SectionId = keyof typeof SECTIONS;
+const RENDERERS = {
+	title: renderTitle,
+	health: renderHealth,
+	summary: renderSummary,
+	nodes: renderNodes,
+	reasons: renderReasons,
+	changes: renderChanges,
+	details: renderDetails,
+} as const;
+export type SectionId = keyof typeof RENDERERS;
 export type Sections = Readonly<Record<SectionId, string>>;
 
-/** All parts as HTML, by the id of the element that they fill; `title` is text with entities. */
+/** Renders all sections, keyed by the ID of the element that each fills. `title` is escaped text without tags. */
 export const sectionsOf = (state: PageState): Sections =>
 	Object.fromEntries(
-		Object.entries(SECTIONS).map(([id, render]) => [
+		Object.entries(RENDERERS).map(([id, render]) => [
 			id,
-			// The template's line breaks don't count.
+			// Collapse the indentation of the templates.
 			render(state).text.replaceAll(/\s+/g, ' ').trim(),
 		]),
 	) as Record<SectionId, string>;

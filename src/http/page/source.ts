@@ -1,7 +1,8 @@
-/** The data of this node's status page: the report, the markers, the progress of heals, the last changes. */
+/** Collects the data of the status page: the report, the markers, heal progress and recent changes. */
 import {type Look} from '../../heal/probe.ts';
 import {type LogLine, pathText} from '../../journal/log.ts';
 import {type NodeUuid} from '../../membership/ids.ts';
+import {type PeerContact} from '../../membership/peer-answer.ts';
 import {type StatusReport} from '../../membership/report.ts';
 
 /** A change of the tree, from the journal. */
@@ -10,28 +11,30 @@ export interface PageChange {
 	readonly node: NodeUuid;
 	/** Such as `write`. */
 	readonly operation: string;
-	/** The file and the user; missing for readers who must not know them. */
+	/** Path and user; omitted for clients that must not see them. */
 	readonly names?: {readonly path: string; readonly user: string};
 }
 
 /** The content of the status page. */
 export interface PageState {
 	readonly report: StatusReport;
-	/** Valid markers that the last look has found; undefined when it has failed. */
+	/** Valid markers found by the last probe; undefined if the probe failed. */
 	readonly markers: ReadonlySet<NodeUuid> | undefined;
-	/** The most pending heals since there were none. */
+	/** The highest number of pending heals since the count was last zero. */
 	readonly healsPeak: number;
-	/** Newest first; undefined when they are not shown. */
+	/** Newest first; undefined if changes are hidden. */
 	readonly changes: readonly PageChange[] | undefined;
 	/** The port of the other nodes' status pages. */
 	readonly peerPort: number;
+	/** Version and last contact of the other nodes. */
+	readonly contacts?: readonly PeerContact[] | undefined;
 }
 
-/** How much the page shows of changes (ADR-0034). `plain`: time, operation and node, without paths and users. */
+/** Values of `--page-changes` (ADR-0034). `plain` shows time, operation and node, but no paths or users. */
 export const PAGE_CHANGES = ['plain', 'names', 'none'] as const;
 export type PageChanges = (typeof PAGE_CHANGES)[number];
 
-/** Changes shown. */
+/** Number of recent changes on the page. */
 const CHANGES_MAX = 12;
 
 type ChangeLine = Extract<LogLine, {kind: 'record'}>;
@@ -40,11 +43,14 @@ const changeOf = ({timeMs, node, record}: ChangeLine, withNames: boolean): PageC
 	const {operation, path, to, uid, command} = record;
 	if (!withNames) return {timeMs, node, operation};
 	const from = path === null ? '(no name)' : pathText(path);
-	const names = {path: to === null ? from : `${from} → ${pathText(to)}`, user: `uid ${uid} (${command})`};
+	const names = {
+		path: to === null ? from : `${from} \u2192 ${pathText(to)}`,
+		user: `uid ${uid} (${command})`,
+	};
 	return {timeMs, node, operation, names};
 };
 
-/** The valid markers of a look; undefined when it has read none, valid or not. */
+/** Returns the nodes with a valid marker; undefined if the probe could not read the markers. */
 const markersOf = (look: Look | undefined): ReadonlySet<NodeUuid> | undefined =>
 	look?.kind === 'seen'
 		? new Set(
@@ -61,9 +67,10 @@ export interface PageSourceOptions {
 	readonly peerPort: number;
 }
 
+/** Tracks recent changes and heal progress for the status page. */
 export class PageSource {
 	readonly #o: PageSourceOptions;
-	/** Newest first, not converted yet: there may be thousands in a second, and most are never shown. */
+	/** Newest first. Converted only when rendered: there may be thousands per second, and most are never shown. */
 	readonly #changes: ChangeLine[] = [];
 	#healsPeak = 0;
 
@@ -71,7 +78,7 @@ export class PageSource {
 		this.#o = options;
 	}
 
-	/** Takes a line of the journal, new or old. */
+	/** Adds a journal line, in any order. Failed requests are ignored. */
 	learn(line: LogLine): void {
 		if (line.kind !== 'record' || line.record.errno !== 0) return;
 		const changes = this.#changes;
@@ -80,12 +87,18 @@ export class PageSource {
 		if (changes.length > CHANGES_MAX) changes.pop();
 	}
 
-	/** Called after each turn of the loop; the peak is the measure of the progress. */
+	/**
+	 * Tracks the peak of pending heals, which the progress bar is relative to. Called after each tick of the control
+	 * loop.
+	 */
 	counted(pending: number): void {
 		this.#healsPeak = pending === 0 ? 0 : Math.max(pending, this.#healsPeak);
 	}
 
-	/** @param names whether the reader may see paths and users whatever the setting: root on this node */
+	/**
+	 * Returns the data to render.
+	 * @param isRoot Whether the client is root on this node. Root sees paths and users regardless of `--page-changes`.
+	 */
 	state(names: boolean): PageState {
 		const {report, look, changes, peerPort} = this.#o;
 		const withNames = names || changes === 'names';

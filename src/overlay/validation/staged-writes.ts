@@ -164,8 +164,8 @@ export class Committing {
 		// The file may have been renamed or removed since.
 		const path = this.matched({nodeid});
 		if (path === undefined) return 0;
-		const {uid} = staged.writer;
-		const result = this.#p.asking.check({path, content: staged.content(), uid, fh});
+		const {uid, pid} = staged.writer;
+		const result = this.#p.asking.check({path, content: staged.content(), uid, pid, fh});
 		if (result === -ERRNO.EINVAL) {
 			staged.refuse();
 			this.#p.asking.refused(nodeid, fh);

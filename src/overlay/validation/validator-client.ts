@@ -6,6 +6,8 @@ import {ERRNO} from '../../posix/errno.ts';
 export interface CommitRequest {
 	/** From the root. */
 	readonly path: Uint8Array;
+	/** The writer's thread ID; 0 if the writer is in another PID namespace. */
+	readonly pid: number;
 	readonly content: Uint8Array;
 	/** Of the writer. */
 	readonly uid: number;

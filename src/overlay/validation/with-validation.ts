@@ -54,7 +54,7 @@ const validatedNames = (
 		if (typeof found === 'number') return found === -ERRNO.ENOENT ? 0 : found;
 		for (const {suffix, content} of found) {
 			if (suffix.length > 0 && performance.now() > endMs) return -ERRNO.EXDEV;
-			const request = {path: pathAt(suffix), content, uid: caller.uid, fh: undefined};
+			const request = {path: pathAt(suffix), content, uid: caller.uid, pid: caller.pid, fh: undefined};
 			const result = asking.check(request);
 			if (result < 0) return result;
 		}
@@ -98,7 +98,7 @@ const validatedNames = (
 			armWriters(nodeid);
 			const content = sources.ofNode(nodeid);
 			if (typeof content === 'number') return content;
-			const checked = asking.check({path, content, uid: caller.uid, fh: undefined});
+			const checked = asking.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
 			return checked < 0 ? checked : ops.link(caller, nodeid, newParent, newName);
 		},
 
@@ -107,7 +107,7 @@ const validatedNames = (
 			const path = isFile && looks() ? committing.matched({nodeid: parent, name}) : undefined;
 			if (path !== undefined) {
 				const content = Buffer.alloc(0);
-				const checked = asking.check({path, content, uid: caller.uid, fh: undefined});
+				const checked = asking.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
 				if (checked < 0) return checked;
 			}
 			return ops.mknod(caller, parent, name, mode, rdev, umask);
@@ -290,7 +290,7 @@ const attributes = (ops: FilesystemOps, parts: ValidationParts): Partial<Filesys
 		if (length > before.length + LONGEST_GROWTH) return -ERRNO.EFBIG;
 		const content = Buffer.alloc(length);
 		before.copy(content);
-		return asking.check({path, content, uid: caller.uid, fh: undefined});
+		return asking.check({path, content, uid: caller.uid, pid: caller.pid, fh: undefined});
 	};
 
 	/** Times and modes go to the file at once; those that follow a write are to be given again after it. */

@@ -93,8 +93,8 @@ test('no hekafsd: exit code 5, what failed and what to do', async t => {
 	t.is(out, '');
 	t.is(
 		err,
-		'hfs_config: hekafsd is not running on this node (nothing at /nonexistent/control.sock)\n' +
-			'  Start it (`systemctl start hekafsd`, or `hekafsd --daemonize` where there is no unit), or name the directory that was given to it: `hfs_config --run DIR …`.\n',
+		'hfs_config: hekafsd is not running on this node (no socket at /nonexistent/control.sock)\n' +
+			'  Start it with `systemctl start hekafsd`, or with `hekafsd --daemonize` if there is no unit. If it uses another run directory, run `hfs_config --run DIR ...`.\n',
 	);
 });
 

@@ -1,4 +1,4 @@
-/** What the daemon notes of requests of hfs_config. */
+/** The daemon's handlers for retire, history and log. */
 import test from 'ava';
 import {type ControlOptions, DaemonControl} from '../../../src/http/control-handlers.ts';
 import {type LogLine} from '../../../src/journal/log.ts';
@@ -6,10 +6,10 @@ import {type NodeUuid} from '../../../src/membership/ids.ts';
 import {recordOf} from '../../support/memory-journal.ts';
 import {uuidOf} from '../../support/sets.ts';
 
-test('that the operator forced a retirement is noted when it is done, not when it was refused', async t => {
+test('logs a forced retirement only if it succeeds', async t => {
 	const logged: string[] = [];
 	let retire = async (): Promise<string> => Promise.reject(new Error('h3 is alive'));
-	// The cast: these are the parts that the request reaches.
+	// The cast is safe: the request uses only these parts.
 	const control = new DaemonControl({
 		backend: 'gluster',
 		node: {self: uuidOf(1), ports: {log: (text: string) => logged.push(text)}},
@@ -29,7 +29,7 @@ interface Kept {
 	readonly timeMs: number;
 }
 
-/** What `history NAME` tells, where these are the versions of the name itself and of files below it. */
+/** Runs `history` with the given versions of the path itself and of files below it. @returns The listed paths. */
 const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<readonly string[]> => {
 	const versionOf = ({name, timeMs}: Kept): Readonly<Record<string, unknown>> => ({
 		path: Buffer.from(name),
@@ -43,7 +43,7 @@ const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<rea
 		isRemoved: false,
 	});
 	const lines: string[] = [];
-	// The cast: these are the parts that the request reaches.
+	// The cast is safe: the request uses only these parts.
 	const control = new DaemonControl({
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
@@ -57,7 +57,7 @@ const toldOf = async (own: readonly Kept[], below: readonly Kept[]): Promise<rea
 	return lines.map(line => (JSON.parse(line) as {readonly path?: string}).path ?? 'itself');
 };
 
-test('of a name that was a file and a directory, the history is that of the last', async t => {
+test('history of a path that was both a file and a directory follows the more recent change', async t => {
 	const [file, inside] = [
 		{name: 'hosts', timeMs: 5},
 		{name: 'hosts/x', timeMs: 7},
@@ -66,7 +66,7 @@ test('of a name that was a file and a directory, the history is that of the last
 	t.deepEqual(await toldOf([{...file, timeMs: 9}], [inside]), ['itself']);
 });
 
-test('a log that is followed tells each record once, and does not end as if all were well', async t => {
+test('log --follow sends each record once and ends with an error when the daemon stops', async t => {
 	const recordAt = (node: NodeUuid, counter: number): LogLine => ({
 		kind: 'record',
 		node,
@@ -78,7 +78,7 @@ test('a log that is followed tells each record once, and does not end as if all 
 	let tell: (line: LogLine) => void = () => undefined;
 	const lines: string[] = [];
 	const stopping = new AbortController();
-	// The cast: these are the parts that the request reaches.
+	// The cast is safe: the request uses only these parts.
 	const control = new DaemonControl({
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
@@ -105,7 +105,7 @@ test('a log that is followed tells each record once, and does not end as if all 
 	);
 	while (lines.length < found.length) await new Promise(resolve => setImmediate(resolve));
 	await new Promise(resolve => setImmediate(resolve));
-	// This node reads what others have written a moment later than the request does.
+	// The follower delivers remote records slightly later than the initial read.
 	for (const line of [recordAt(b, 1), recordAt(b, 2)]) tell(line);
 	stopping.abort();
 	await t.throwsAsync(following, {code: 'HEKAFS_NOT_RUNNING'});
@@ -115,11 +115,11 @@ test('a log that is followed tells each record once, and does not end as if all 
 	);
 });
 
-test('the history of a directory tells the names of its files for people, and exactly', async t => {
+test('history of a directory sends each path both escaped and as raw bytes', async t => {
 	const lines: string[] = [];
 	const path = Buffer.from('d/mnt-my\\x2ddata.mount');
 	const kept = {path, hash: 'ab'.repeat(32), size: 1, mode: 0o600, uid: 0, gid: 0, counter: 1, timeMs: 0};
-	// The cast: these are the parts that the request reaches.
+	// The cast is safe: the request uses only these parts.
 	const control = new DaemonControl({
 		node: {switching: {}},
 		mountpoint: '/etc/hekafs',
@@ -133,4 +133,21 @@ test('the history of a directory tells the names of its files for people, and ex
 	const [told] = lines.map(line => JSON.parse(line) as Readonly<Record<string, string>>);
 	t.is(told!['path'], 'd/mnt-my\\\\x2ddata.mount');
 	t.is(Buffer.from(told!['pathBytes']!, 'base64').toString(), path.toString());
+});
+
+test('validate resolves the path against the mount point and refuses other paths', async t => {
+	const lines: string[] = [];
+	// The cast is safe: the request uses only these parts.
+	const control = new DaemonControl({
+		node: {switching: {}},
+		mountpoint: '/etc/hekafs',
+		plugins: {dryRun: async (path: string) => Promise.resolve([{name: `for ${path}`}])},
+	} as unknown as ControlOptions);
+	const context = {signal: new AbortController().signal, progress: () => undefined};
+	const validate = async (path: string) =>
+		control.validate({path, content: Buffer.alloc(0)}, {...context, line: text => lines.push(text)});
+	await validate('/etc/hekafs/d/../a.json');
+	t.deepEqual(JSON.parse(lines[0]!), {path: 'a.json', validators: [{name: 'for a.json'}]});
+	for (const path of ['/etc/hekafs', '/etc/passwd', '../a'])
+		await t.throwsAsync(validate(path), {code: 'HEKAFS_USAGE'});
 });

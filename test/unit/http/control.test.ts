@@ -1,4 +1,4 @@
-/** Control over the Unix socket: the operations, their progress, errors, and an asking program that goes away. */
+/** The control socket: operations, progress, errors, disconnects and reloads. */
 import {request} from 'node:http';
 import {createServer} from 'node:net';
 import {mkdtemp, rm, writeFile} from 'node:fs/promises';
@@ -52,7 +52,7 @@ test('each operation reaches its handler with its arguments', async t => {
 	t.is(await queryControl('/v1/volfile', options), 'volume afr\nend-volume\n');
 });
 
-test('a tree for init arrives byte by byte as it was sent', async t => {
+test('transfers the tree for init byte for byte', async t => {
 	await using node = await startNode();
 	const tree: InitEntry[] = [
 		{kind: 'dir', path: 'a', mode: 0o750, uid: 1, gid: 2},
@@ -63,7 +63,7 @@ test('a tree for init arrives byte by byte as it was sent', async t => {
 	t.deepEqual(node.calls, [{name: 'init', request: {tree}}]);
 });
 
-test('progress arrives in order while the operation runs, control characters removed', async t => {
+test('streams progress in order and strips control characters', async t => {
 	const calls: Call[] = [];
 	let seen: () => void = ignoreProgress;
 	const firstSeen = new Promise<void>(resolve => (seen = resolve));
@@ -109,7 +109,7 @@ test("a handler's error arrives with code, message, cause and remedy", async t =
 	t.is(error.remedy, 'Use cp.');
 });
 
-test('a handler learns that the asking program has gone', async t => {
+test('aborts the handler when the client disconnects', async t => {
 	let ended: (aborted: boolean) => void = ignoreProgress;
 	const outcome = new Promise<boolean>(resolve => (ended = resolve));
 	await using node = await startNode({
@@ -126,7 +126,7 @@ test('a handler learns that the asking program has gone', async t => {
 	t.true(await outcome);
 });
 
-test('hekafsd that stops half-way: the operation counts as unfinished', async t => {
+test('reports an unfinished operation if hekafsd exits midway', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
@@ -138,16 +138,16 @@ test('hekafsd that stops half-way: the operation counts as unfinished', async t 
 	await new Promise(resolve => server.once('listening', resolve));
 	await t.throwsAsync(runControl('/v1/serve', {}, ignoreProgress, {socketPath}), {
 		code: 'HEKAFS_NOT_RUNNING',
-		message: /before the operation ended/,
+		message: /before the operation finished/,
 	});
-	// Nobody goes on with an init but the next one.
+	// Only another init resumes an interrupted init.
 	const init = await t.throwsAsync(runControl('/v1/init', {}, ignoreProgress, {socketPath}), {
 		instanceOf: HekafsError,
 	});
 	t.regex(String(init.remedy), /repeat the same `hfs_config init`/);
 });
 
-test('no hekafsd, a file instead of a socket, a silent one', async t => {
+test('distinguishes a missing or invalid socket from an unresponsive daemon', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
@@ -170,7 +170,7 @@ test('no hekafsd, a file instead of a socket, a silent one', async t => {
 	});
 });
 
-test('who asks while another hekafsd takes the place of this one is answered by that one', async t => {
+test('retries a query during a reload, but not an operation that may have started', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
@@ -179,7 +179,7 @@ test('who asks while another hekafsd takes the place of this one is answered by 
 		queryControl('/v1/status', {socketPath}),
 		runControl('/v1/heal', {}, ignoreProgress, {socketPath}).then(({text}) => text),
 	];
-	// One that breaks the first connections off, as when it ends before it has taken them.
+	// Drops connections, as a daemon does that exits before accepting them.
 	let broken = 0;
 	const before = createServer(socket => {
 		broken++;
@@ -194,42 +194,42 @@ test('who asks while another hekafsd takes the place of this one is answered by 
 	t.is((await runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath})).health, 'degraded');
 });
 
-test('a hekafsd that is slow to take over is not taken for a silent one', async t => {
+test('does not time out during a slow reload', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 's');
 	await writeFile(leftIn(directory), '');
 	const asked = t.notThrowsAsync(queryControl('/v1/status', {socketPath, silenceMs: 10}));
-	// Timers fire in their order, however busy the machine is.
+	// Timers fire in order, however busy the machine is.
 	await new Promise(resolve => setTimeout(resolve, 50));
 	await using node = await startNode({socketPath});
 	t.is(node.socketPath, socketPath);
 	await asked;
 });
 
-test('a long operation is not taken for a silent one', async t => {
+test('heartbeats keep a long operation from timing out', async t => {
 	await using node = await startNode({
 		control: recordingControl([], async () => new Promise(resolve => setTimeout(resolve, 5000))),
 	});
-	// Longer than this silence, with signs of life every two seconds.
+	// The operation outlasts this timeout, but heartbeats arrive every two seconds.
 	await t.notThrowsAsync(
 		runControl('/v1/heal', {}, ignoreProgress, {socketPath: node.socketPath, silenceMs: 3500}),
 	);
 });
 
-test('wrong arguments are refused by name', t => {
+test('names the invalid field of a request', t => {
 	for (const parse of [parseServeRequest, parseRetireRequest, parseInitRequest])
 		for (const body of [null, [], 'x', 5]) t.throws(() => parse(body), {code: 'HEKAFS_USAGE'});
 	t.throws(() => parseServeRequest({found: 'yes'}), {message: /found/});
 	t.throws(() => parseRetireRequest({node: 'alpha'}), {message: /UUID/});
 	t.deepEqual(parseServeRequest({}), {found: false, rebuild: false, wait: true});
-	t.throws(() => parseServeRequest({found: true, rebuild: true}), {message: /either/});
+	t.throws(() => parseServeRequest({found: true, rebuild: true}), {message: /mutually exclusive/});
 });
 
 const dir = {kind: 'dir', path: 'd', mode: 0o755, uid: 0, gid: 0};
 const file = {kind: 'file', path: 'f', mode: 0o644, uid: 0, gid: 0, content: ''};
 const wrongTrees: Record<string, unknown[]> = {
-	'a path that climbs': [{...file, path: '../f'}],
+	'a parent reference': [{...file, path: '../f'}],
 	'an absolute path': [{...file, path: '/f'}],
 	'an empty name': [{...file, path: 'a//f'}],
 	"HekaFS' own directory": [{...dir, path: '.hekafs'}],
@@ -241,9 +241,9 @@ const wrongTrees: Record<string, unknown[]> = {
 		{kind: 'symlink', path: 'l', uid: 0, gid: 0, target: '/etc'},
 		{...file, path: 'l/passwd'},
 	],
-	'a path twice': [dir, dir],
+	'a duplicate path': [dir, dir],
 	'a device': [{...file, kind: 'device'}],
-	'a wild mode': [{...file, mode: 0o100644}],
+	'file type bits in the mode': [{...file, mode: 0o100644}],
 	'no owner': [{...file, uid: undefined}],
 	'a negative owner': [{...file, gid: -1}],
 	'an empty target': [{kind: 'symlink', path: 'l', uid: 0, gid: 0, target: ''}],

@@ -1,14 +1,14 @@
-/** One HTTP request and its answer. */
+/** A single HTTP request and response. */
 import {createServer} from 'node:http';
 import {type AddressInfo} from 'node:net';
 import test from 'ava';
 import {exchange} from '../../../src/util/http-exchange.ts';
 
-test('what takes the answer may fail: that ends the exchange, not the process', async t => {
+test('rejects the exchange if the data callback throws', async t => {
 	const server = createServer((_, response) => void response.write('piece'));
 	t.teardown(() => server.close().closeAllConnections());
 	await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
-	// The cast: a TCP server has such an address.
+	// The cast is safe for a TCP server.
 	const {port} = server.address() as AddressInfo;
 	const full = new Error('no space');
 	const asked = exchange({

@@ -56,7 +56,7 @@ for (const name of ['f', '\u{1}語"'.repeat(20_000)])
 		);
 	});
 
-test('names nodes that fail or reply with nonsense, and removes control characters', async t => {
+test('reports nodes that fail or send an invalid reply, and strips control characters', async t => {
 	const own = await describeLocks([lock('a\u{1B}[2J')], '', lookup);
 	const nodes = new Map([
 		[NODE_A, '10.0.0.1'],

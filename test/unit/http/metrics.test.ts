@@ -1,4 +1,4 @@
-/** Figures as Prometheus reads them, and refusals by their reason. */
+/** The Prometheus metrics, their documentation and examples, and the attribution of refusals. */
 import {readFileSync} from 'node:fs';
 import test from 'ava';
 import {parse} from 'yaml';
@@ -14,14 +14,14 @@ const OPEN = {gate: 'open', reasons: [because('server-down')]} as const;
 const NO_QUORUM = {gate: 'refusing', reasons: [because('no-quorum'), because('server-down')]} as const;
 const CHANGING = {gate: 'switching', reasons: [because('changing')]} as const;
 
-test('refusals are put down to the first reason of the decision in force', t => {
+test('attributes refusals to the first reason of the current decision', t => {
 	const refusals = new Refusals();
 	refusals.note(2, CHANGING);
 	t.deepEqual([...refusals.counts], [['changing', 2]]);
 	refusals.note(5, OPEN);
 	t.is(refusals.counts.get('changing'), 5);
 	refusals.note(9, NO_QUORUM);
-	t.is(refusals.counts.get('no-quorum'), 4, 'the gate closed before the turn was over');
+	t.is(refusals.counts.get('no-quorum'), 4, 'the gate closed before the tick ended');
 	refusals.note(10, NO_QUORUM);
 	refusals.note(12, OPEN);
 	t.is(refusals.counts.get('no-quorum'), 7);
@@ -70,10 +70,10 @@ const MOMENT: Moment = {
 };
 
 const text = await new Metrics().text(MOMENT);
-/** Names of metrics in the text, with their types. */
+/** Maps each metric in the text to its type. */
 const TYPES = new Map([...text.matchAll(/^# TYPE (\S+) (\S+)$/gm)].map(match => [match[1]!, match[2]!]));
 
-test('the text has a line for each sample', t => {
+test('renders one line per sample', t => {
 	const lines = new Set(text.split('\n'));
 	for (const line of [
 		'hekafs_gate_open 1',
@@ -105,11 +105,11 @@ test('the text has a line for each sample', t => {
 	t.true(TYPES.has('nodejs_eventloop_lag_seconds'));
 });
 
-test('no lag of the event loop is given that is only the period of a timer', t => {
+test('omits event loop lag statistics that only measure the timer period', t => {
 	t.notRegex(text, /^nodejs_eventloop_lag_(?!seconds)/m);
 });
 
-test('each text has the figures of its own moment', async t => {
+test('never serves cached values for a changed snapshot', async t => {
 	const metrics = new Metrics();
 	const changes: ReadonlyArray<Partial<Moment>> = [
 		{},
@@ -126,22 +126,22 @@ test('each text has the figures of its own moment', async t => {
 	}
 });
 
-test('every line of the text is in the exposition format', t => {
+test('every line is in the exposition format', t => {
 	const sample = /^[a-z_0-9]+(\{([a-z_]+="[^"\n]*",?)+\})? (-?[0-9.e+-]+|nan|\+inf)$/i;
 	for (const line of text.split('\n'))
 		t.true(line === '' || /^# (HELP|TYPE) [a-z_0-9]+ \S/.test(line) || sample.test(line), line);
 });
 
-test('figures that are not known have no sample, or say so', async t => {
+test('omits unknown values or reports them as -1', async t => {
 	const report = {...MOMENT.report, brick: null, copy: null, heals: null};
 	const unknown = await new Metrics().text({...MOMENT, report});
-	t.notRegex(unknown, /^hekafs_(copy_age_seconds|brick_running) /m);
+	t.notRegex(unknown, /^hekafs_(mirror_age_seconds|brick_running) /m);
 	t.regex(unknown, /^hekafs_heals_pending -1$/m);
 	const known = await new Metrics().text({...MOMENT, report: {...report, brick: MOMENT.report.brick}});
 	t.regex(known, /^hekafs_brick_running [01]$/m);
 });
 
-test('names follow the conventions of Prometheus', t => {
+test('metric names follow the Prometheus conventions', t => {
 	for (const {name, type} of FIGURES) {
 		t.is(type === 'counter', name.endsWith('_total'), name);
 		t.regex(name, /^hekafs_[a-z_]+$/);
@@ -149,7 +149,7 @@ test('names follow the conventions of Prometheus', t => {
 	}
 });
 
-test('docs/INTERFACE.md lists the figures that there are, with their types', t => {
+test('docs/INTERFACE.md lists every metric with its type', t => {
 	const table = new Map(
 		[...read('docs/INTERFACE.md').matchAll(/^\| `(hekafs_[a-z_]+)`[^|]*\| (\S+) \|/gm)].map(match => [
 			match[1]!,
@@ -159,19 +159,19 @@ test('docs/INTERFACE.md lists the figures that there are, with their types', t =
 	t.deepEqual(table, new Map(FIGURES.map(({name, type}) => [name, type])));
 });
 
-/** Names in expressions that the text does not have; `up` is Prometheus's own. */
+/** Returns the metric names in the expressions that hekafsd does not export. `up` comes from Prometheus itself. */
 const unknownNames = (expressions: readonly string[]): string[] =>
 	expressions
 		.flatMap(expression => expression.match(/\b(?:hekafs|process|nodejs)_[a-z_]+/g) ?? [])
 		.filter(name => !TYPES.has(name) && TYPES.get(name.replace(/_(bucket|sum|count)$/, '')) !== 'histogram');
 
-/** Label matchers of our own labels whose value no sample has. */
+/** Returns the matchers on HekaFS labels that match no sample. */
 const unknownLabels = (expressions: readonly string[]): string[] =>
 	expressions
 		.flatMap(expression => expression.match(/\b(?:kind|result|reason|code|verdict)(?:!=|=)"[^"~|]*"/g) ?? [])
 		.filter(matcher => !text.includes(matcher.replace('!=', '=')));
 
-test('the example of alert rules parses, and uses figures that there are', t => {
+test('the example alert rules use only existing metrics', t => {
 	const rules = parse(read('examples/prometheus/hekafs.rules.yml')) as {
 		groups: [{rules: {alert: string; expr: string; annotations: {summary: string; description: string}}[]}];
 	};
@@ -184,7 +184,7 @@ test('the example of alert rules parses, and uses figures that there are', t => 
 		t.true(annotations.summary.length > 10 && annotations.description.length > 10, alert);
 });
 
-test('the example of a dashboard parses, and uses figures that there are', t => {
+test('the example dashboard uses only existing metrics', t => {
 	const {panels} = JSON.parse(read('examples/grafana/hekafs.json')) as {
 		panels: {id: number; targets: {expr: string}[]}[];
 	};

@@ -1,4 +1,4 @@
-/** How PeerClient handles peers that are down, slow, malformed or not who they should be. */
+/** How PeerClient handles peers that are down, slow, malformed or present the wrong key. */
 import {createServer} from 'node:http';
 import {createServer as createTcpServer, type AddressInfo, type Socket} from 'node:net';
 import test, {type ExecutionContext} from 'ava';
@@ -24,7 +24,7 @@ const listenRaw = async (t: ExecutionContext, listener: (socket: Socket) => void
 	return (server.address() as AddressInfo).port;
 };
 
-test('nobody there: unreachable, with address, port and remedy', async t => {
+test('reports a refused connection with address, port and remedy', async t => {
 	const server = createServer().listen(0, '127.0.0.1');
 	await new Promise(resolve => server.once('listening', resolve));
 	const {port} = server.address() as AddressInfo;
@@ -34,17 +34,17 @@ test('nobody there: unreachable, with address, port and remedy', async t => {
 	t.regex(String(error.remedy), new RegExp(`${port}/tcp`));
 });
 
-test('a silent peer: unreachable after the time-out', async t => {
+test('times out on an unresponsive peer', async t => {
 	const port = await listenRaw(t, () => undefined);
 	const startMs = Date.now();
 	await t.throwsAsync(post(port, {timeoutMs: 200}), {
 		code: 'HEKAFS_PEER_UNREACHABLE',
-		message: /did not answer within 200 ms/,
+		message: /did not respond within 200 ms/,
 	});
 	t.true(Date.now() - startMs < 10_000);
 });
 
-test('a peer that answers byte by byte: the time-out counts for the whole', async t => {
+test('applies the timeout to the whole response, even if it trickles in', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(200);
 		const drip = setInterval(() => response.write('x'), 20);
@@ -53,7 +53,7 @@ test('a peer that answers byte by byte: the time-out counts for the whole', asyn
 	await t.throwsAsync(post(port, {timeoutMs: 300}), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
-test('nothing is sent to a server that holds the key of another node', async t => {
+test('sends nothing to a server that holds the key of another node', async t => {
 	let requests = 0;
 	const port = await listenAsNodeA(t, (_request, response) => response.end(`{"n": ${++requests}}`));
 	const client = await clientOf(port);
@@ -63,7 +63,7 @@ test('nothing is sent to a server that holds the key of another node', async t =
 	t.deepEqual(await client.send(NODE_A, PEER_PATHS.adopt, {}, 30_000), {n: 1});
 });
 
-test('a huge answer is cut off', async t => {
+test('aborts an oversized response', async t => {
 	const port = await listenAsNodeA(t, (_request, response) => {
 		response.writeHead(200);
 		const more = (): void => {
@@ -75,7 +75,7 @@ test('a huge answer is cut off', async t => {
 	await t.throwsAsync(post(port), {code: 'HEKAFS_PEER_INVALID'});
 });
 
-test('another program on that port is told apart', async t => {
+test('detects another program on the port', async t => {
 	const page = await listenAsNodeA(t, (_request, response) => response.end('<html>'));
 	await t.throwsAsync(post(page), {code: 'HEKAFS_PEER_INVALID', message: /not JSON/});
 	const list = await listenAsNodeA(t, (_request, response) => response.end('[]'));
@@ -89,7 +89,7 @@ test('another program on that port is told apart', async t => {
 	await t.throwsAsync(post(garbage), {code: 'HEKAFS_PEER_UNREACHABLE'});
 });
 
-test("a peer's own error arrives with code, message and remedy, made printable", async t => {
+test("passes on a peer's error with code, message and remedy, without control characters", async t => {
 	await using node = await startNode({
 		peers: {
 			announce: async () => Promise.resolve({}),
@@ -98,7 +98,7 @@ test("a peer's own error arrives with code, message and remedy, made printable",
 			adopt: async () =>
 				Promise.reject(new HekafsError('HEKAFS_BUSY', 'a change is \u001b[31munder way', {remedy: 'Wait.'})),
 			locks: async () => Promise.resolve({}),
-			reach: async () => Promise.reject(new Error('not asked')),
+			reach: async () => Promise.reject(new Error('unexpected call')),
 		},
 	});
 	const error = await t.throwsAsync(post(node.port), {instanceOf: HekafsError, code: 'HEKAFS_BUSY'});

@@ -1,4 +1,4 @@
-/** Clients that never end their requests keep nobody from being answered. */
+/** Connection limits: clients that never finish their requests cannot lock other clients out. */
 import {connect, type Socket} from 'node:net';
 import {text} from 'node:stream/consumers';
 import test from 'ava';
@@ -23,7 +23,7 @@ const end = async (socket: Socket): Promise<string> => {
 	return await text(socket).catch(String);
 };
 
-test('300 clients that never end their headers keep neither members nor others from being answered', async t => {
+test('serves members and other clients while 300 clients never finish their headers', async t => {
 	await using node = await startNode();
 	await (await clientOf(node.port)).send(NODE_A, PEER_PATHS.status, {}, 30_000);
 	const early = await begin(node.port, MEMBER);
@@ -32,8 +32,8 @@ test('300 clients that never end their headers keep neither members nor others f
 	try {
 		for (const from of [MEMBER, STRANGER])
 			t.regex(await end(await begin(node.port, from)), /^HTTP\/1\.1 200 /, from);
-		t.regex(await end(early), /^HTTP\/1\.1 200 /, 'a member that was there before them');
-		t.regex(await end(slow.at(-1)!), /^HTTP\/1\.1 200 /, 'the newest of them ends its headers after all');
+		t.regex(await end(early), /^HTTP\/1\.1 200 /, 'a member that connected earlier');
+		t.regex(await end(slow.at(-1)!), /^HTTP\/1\.1 200 /, 'the newest slow client finishes its headers');
 	} finally {
 		for (const socket of slow) socket.destroy();
 	}

@@ -1,4 +1,6 @@
-/** The server over TCP and its socket: what it answers, to whom, and that hostile senders can't hurt it. */
+/**
+ * The HTTP server on TCP and on the control socket: routes, authentication, and robustness against hostile clients.
+ */
 import {once} from 'node:events';
 import {createServer, type IncomingMessage} from 'node:http';
 import {request} from 'node:https';
@@ -39,7 +41,7 @@ const send = async (node: HttpNode, path: string, body: unknown = {}, credential
 	(await clientOf(node.port, credentials)).send(NODE_A, path, body as object, 30_000);
 const stillAlive = async (node: HttpNode): Promise<boolean> => (await fetch(url(node, '/v1/status'))).ok;
 
-test('GET /v1/status answers the report, readable and ended by a newline', async t => {
+test('GET /v1/status returns the report as indented JSON with a final newline', async t => {
 	await using node = await startNode();
 	const response = await fetch(url(node, '/v1/status?x=1'));
 	const text = await response.text();
@@ -51,13 +53,13 @@ test('GET /v1/status answers the report, readable and ended by a newline', async
 	t.is(await queryControl('/v1/status', {socketPath: node.socketPath}), text);
 });
 
-test('a node that asks is told of one member, however many there are', async t => {
+test('the report for a peer lists only that peer as a member', async t => {
 	const members = [uuidOf(2), NODE_B, uuidOf(4)].map(uuid => ({uuid, addresses: ['h'], connected: true}));
 	await using node = await startNode({report: () => ({...REPORT, members})});
 	t.deepEqual((await send(node, PEER_PATHS.status))['members'], [members[1]]);
 });
 
-test('monitoring counts as a watcher of the node, another node does not', async t => {
+test('counts monitoring requests as activity, but not peer requests', async t => {
 	let watched = 0;
 	await using node = await startNode({onWatched: () => watched++});
 	await send(node, PEER_PATHS.status);
@@ -69,13 +71,13 @@ test('monitoring counts as a watcher of the node, another node does not', async 
 	t.deepEqual(counts, [0, 1, 2]);
 });
 
-test('a question for the locks of all nodes arrives as one', async t => {
+test('passes forAll of a locks request to the handler', async t => {
 	await using node = await startNode();
 	await peerPort(await clientOf(node.port), NODE_B).post(NODE_A, {kind: 'locks', set: SET, forAll: true});
 	t.like(node.calls[0], {name: 'locks', request: {forAll: true}});
 });
 
-test('what plugins say and which paths they are for is told to root alone', async t => {
+test('shows plugin patterns and messages only to root', async t => {
 	const hook = {
 		name: 'h',
 		patterns: ['tenants/acme/*'],
@@ -98,7 +100,7 @@ test('what plugins say and which paths they are for is told to root alone', asyn
 	t.deepEqual(own.plugins, plugins);
 });
 
-test('GET / and /metrics answer plain text; HEAD has no body', async t => {
+test('GET / and /metrics return plain text, and HEAD has no body', async t => {
 	await using node = await startNode();
 	t.regex(await (await fetch(url(node, '/'))).text(), /GET \/v1\/status/);
 	t.is(await (await fetch(url(node, '/metrics'))).text(), 'hekafs_gate_open 1\n');
@@ -113,15 +115,15 @@ test('unknown paths and methods are refused with code, message and remedy', asyn
 	t.is(missing.status, 404);
 	t.deepEqual(await missing.json(), {
 		code: 'HEKAFS_USAGE',
-		message: 'there is nothing at /nothing',
-		remedy: 'GET / lists what there is.',
+		message: 'path not found: /nothing',
+		remedy: 'GET / lists the available paths.',
 	});
 	const wrong = await fetch(url(node, '/v1/status'), {method: 'POST', body: '{}'});
 	t.is(wrong.status, 405);
 	t.is(wrong.headers.get('allow'), 'GET, HEAD');
 });
 
-test('who sends the next request before he has the answer is cut off', async t => {
+test('disconnects a client that pipelines requests', async t => {
 	let asked = 0;
 	await using node = await startNode({
 		report() {
@@ -147,6 +149,7 @@ test('control paths do not exist on TCP', async t => {
 		'verify',
 		'remount',
 		'reload',
+		'validate',
 		'token',
 		'join',
 		'remove',
@@ -155,11 +158,11 @@ test('control paths do not exist on TCP', async t => {
 		t.is((await fetch(url(node, `/v1/${path}`), {method: 'POST', body: '{}'})).status, 404, path);
 	for (const path of ['plan', 'volfile', 'members'])
 		t.is((await fetch(url(node, `/v1/${path}`))).status, 404, path);
-	await t.throwsAsync(send(node, '/v1/token'), {message: /there is nothing at/}, 'nor for a member');
+	await t.throwsAsync(send(node, '/v1/token'), {message: /path not found/}, 'nor for a member');
 	t.deepEqual(node.calls, []);
 });
 
-test('a failing report gives 500 and the server goes on', async t => {
+test('returns 500 if the report fails, and keeps serving', async t => {
 	let fail = true;
 	await using node = await startNode({
 		report() {
@@ -174,7 +177,7 @@ test('a failing report gives 500 and the server goes on', async t => {
 	t.true(await stillAlive(node));
 });
 
-test('authenticated requests reach their handlers with a parsed set, and the sender that the key names', async t => {
+test('passes the parsed set and the authenticated sender to the handler', async t => {
 	await using node = await startNode();
 	for (const path of [PEER_PATHS.switching, PEER_PATHS.adopt]) {
 		const body = {set: SET, from: NODE_A, reason: 'a test\n\u001b[31m'};
@@ -185,7 +188,7 @@ test('authenticated requests reach their handlers with a parsed set, and the sen
 	for (const call of node.calls) t.deepEqual(call.request, {set: SET, reason: 'a test  [31m', from: NODE_B});
 });
 
-test('a question about a change reaches its handler parsed, and its answer comes back', async t => {
+test('parses a change request and its reply', async t => {
 	await using node = await startNode();
 	const to = makeServerSet(FILESYSTEM, nextEpoch(SET.epoch), SET.servers.slice(0, 1), 7);
 	const change = {
@@ -232,7 +235,7 @@ const MEMBERS_ONLY = Object.values(PEER_PATHS).filter(
 	path => path !== PEER_PATHS.keyring && path !== PEER_PATHS.join,
 );
 
-test('requests between nodes do not exist in clear text', async t => {
+test('does not serve peer routes without TLS', async t => {
 	await using node = await startNode();
 	const body = JSON.stringify({set: SET, reason: 'x'});
 	for (const path of Object.values(PEER_PATHS))
@@ -297,14 +300,14 @@ const wrongBodies: Record<string, unknown> = {
 	},
 	'a port out of range': {reason: 'x', set: {...SET, servers: [{...SET.servers[0], port: 70_000}]}},
 };
-test('authenticated requests with wrong bodies are refused', async t => {
+test('refuses authenticated requests with invalid bodies', async t => {
 	await using node = await startNode();
 	for (const [what, body] of Object.entries(wrongBodies))
 		await t.throwsAsync(send(node, PEER_PATHS.adopt, body), {code: 'HEKAFS_PEER_INVALID'}, what);
 	t.deepEqual(node.calls, []);
 });
 
-test('bodies above the limit are refused, declared or not', async t => {
+test('refuses oversized bodies with and without a content length', async t => {
 	await using node = await startNode();
 	const {key} = (await memberCredentials()).b;
 	const exchange = async (rest: string): Promise<string> => {
@@ -346,7 +349,7 @@ for (const [what, bytes] of Object.entries(hostile))
 		t.deepEqual(node.calls, []);
 	});
 
-test('a sender that never ends its headers is cut off, others are served meanwhile', async t => {
+test('disconnects a client that never finishes its headers, and serves others meanwhile', async t => {
 	await using node = await startNode();
 	const slow = connect(node.port, '127.0.0.1');
 	const closed = new Promise(resolve => slow.once('close', resolve));
@@ -390,7 +393,7 @@ for (const [what, bytes] of [
 		t.true(await stillAlive(node));
 	});
 
-test('an address of another machine is refused with a remedy', async t => {
+test('fails with a remedy if the listen address is not local', async t => {
 	const error = await t.throwsAsync(startNode({tcp: {host: '192.0.2.1', port: 0}}), {
 		instanceOf: HekafsError,
 		code: 'HEKAFS_USAGE',
@@ -412,14 +415,14 @@ test('the socket has mode 0600 in a directory with mode 0700 and is removed at t
 	t.deepEqual(await readdir(join(directory, 'run')), []);
 });
 
-test('a stale socket is replaced, a living one and a file are not', async t => {
+test('replaces a stale socket, but not a live socket or a regular file', async t => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-http-'));
 	t.teardown(async () => rm(directory, {recursive: true}));
 	const socketPath = join(directory, 'control.sock');
 	const stale = createServer().listen(socketPath);
 	await new Promise(resolve => stale.once('listening', resolve));
 	await t.throwsAsync(startNode({socketPath}), {code: 'HEKAFS_ALREADY_RUNNING'});
-	// Keeps the file, as a process that is killed does: the socket is moved away before the close that would unlink it.
+	// Leave the socket file behind, as a killed process does, by moving it aside while close() would unlink it.
 	const {rename} = await import('node:fs/promises');
 	await rename(socketPath, `${socketPath}.kept`);
 	await new Promise(resolve => stale.close(resolve));
@@ -444,7 +447,7 @@ test('closing does not wait for idle or slow connections', async t => {
 	idle.write('GET / HTTP/1.1\r\nx:');
 	const startMs = Date.now();
 	await node[Symbol.asyncDispose]();
-	// Node waits for as long as the connection stays, for minutes.
+	// By default, Node waits until the connection closes, which takes minutes.
 	t.true(Date.now() - startMs < 30_000);
 	idle.destroy();
 });

@@ -1,17 +1,17 @@
-/** A folder of plugins: which files are one, which may not be run. */
+/** Scanning a plugin folder: which files are plugins, and which are reported as unusable. */
 import {chmodSync, mkdirSync, mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import test from 'ava';
 import {patternsOfCommand, readFolder, settingsOf} from '../../../src/plugins/folder.ts';
 
-test('the head of a command says its settings, whatever its comments look like', t => {
+test('parses header settings in any comment syntax', t => {
 	const head =
 		'#!/bin/sh\n# hekafs-paths: a/* **/b \n// hekafs-delay: 500\r\n  -- hekafs-x:\nhekafs-y: 1\n#hekafs-Z: 2\n';
 	t.deepEqual(Object.fromEntries(settingsOf(head)), {paths: 'a/* **/b', delay: '500', x: '', y: '1'});
 });
 
-test('modules and executables are plugins, other files are not; what others may write is left out', async t => {
+test('loads modules and executables, ignores other files, and reports group-writable ones', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-folder-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const file = (name: string, mode: number, text = ''): void => {
@@ -45,4 +45,27 @@ test('modules and executables are plugins, other files are not; what others may 
 	chmodSync(directory, 0o777);
 	t.regex((await readFolder(directory)).problems[0]!.problem, /is writable by its group or by all users/);
 	t.deepEqual(await readFolder(join(directory, 'absent')), {files: [], problems: []});
+});
+
+test('reports plugins that are not executable, but not documentation, data or backups', async t => {
+	const directory = mkdtempSync(join(tmpdir(), 'hekafs-folder-'));
+	t.teardown(() => rmSync(directory, {recursive: true}));
+	const header = '// hekafs-paths: *\n';
+	for (const [name, text] of Object.entries({
+		script: '#!/bin/sh\n',
+		'module.js': header,
+		'script~': '#!/bin/sh\n',
+		README: header,
+		'notes.md': header,
+		'schema.json': '{}',
+	}))
+		writeFileSync(join(directory, name), text, {mode: 0o644});
+	const asValidators = await readFolder(directory);
+	t.deepEqual(
+		asValidators.problems.map(({name}) => name),
+		['script'],
+	);
+	t.regex(asValidators.problems[0]!.problem, /^not executable\..*chmod \+x \/.*\/script$/);
+	const asHooks = await readFolder(directory, false);
+	t.deepEqual([asHooks.files, asHooks.problems.map(({name}) => name)], [[], ['module.js', 'script']]);
 });

@@ -1,4 +1,4 @@
-/** When a hook runs, by a clock that the test moves: delays, what comes meanwhile, retries. */
+/** The hook schedule on a simulated clock (delays, batching, retries), and the scan of matching files. */
 import test from 'ava';
 import {patternsOfDirectories} from '../../../src/util/globs.ts';
 import {
@@ -16,7 +16,7 @@ const A1 = files({a: '1'});
 const A2 = files({a: '2'});
 const A2B = files({a: '2', b: '1'});
 
-test('nothing changed: it never runs; files that it has never run for are changed', t => {
+test('runs only if files differ from the last successful run', t => {
 	const schedule = new HookSchedule(1000, 0, A1);
 	schedule.saw(A1, 0);
 	t.is(schedule.begin(1e9), undefined);
@@ -25,7 +25,7 @@ test('nothing changed: it never runs; files that it has never run for are change
 	t.deepEqual(fresh.begin(1000), ['a']);
 });
 
-test('what changes within the delay is one run, counted from the first change', t => {
+test('batches changes within the delay, measured from the first change', t => {
 	const schedule = new HookSchedule(1000, 0, A1);
 	schedule.saw(A2, 0);
 	t.is(schedule.state, 'waiting');
@@ -40,7 +40,7 @@ test('what changes within the delay is one run, counted from the first change', 
 	t.deepEqual(schedule.done, A2B);
 });
 
-test('whatever changes while it runs is exactly one more run, after its end', t => {
+test('batches all changes during a run into one further run', t => {
 	const schedule = new HookSchedule(0, 0, A1);
 	schedule.saw(A2, 0);
 	t.deepEqual(schedule.begin(0), ['a']);
@@ -52,7 +52,7 @@ test('whatever changes while it runs is exactly one more run, after its end', t 
 	t.is(schedule.begin(1e9), undefined);
 });
 
-test('a removed file is a change; one that came and went is none', t => {
+test('runs for a deleted file, but not for a change that was reverted within the delay', t => {
 	const schedule = new HookSchedule(1000, 0, A2B);
 	schedule.saw(files({b: '1'}), 0);
 	schedule.saw(A2B, 500);
@@ -61,7 +61,7 @@ test('a removed file is a change; one that came and went is none', t => {
 	t.deepEqual(schedule.begin(3000), ['a']);
 });
 
-test('what failed is tried again after rests, a few times; then only when something changes', t => {
+test('retries with backoff, then waits for the next change', t => {
 	const schedule = new HookSchedule(1000, 0, A1);
 	schedule.saw(A2, 0);
 	let now = 1000;
@@ -84,7 +84,7 @@ test('what failed is tried again after rests, a few times; then only when someth
 	t.deepEqual(schedule.done, A2B);
 });
 
-test('a change during a rest does not wait for its end; one while it fails is not lost', t => {
+test('keeps a change made during a failing run, and does not wait for the backoff', t => {
 	const schedule = new HookSchedule(100, 0, A1);
 	schedule.saw(A2, 0);
 	schedule.begin(100);
@@ -95,7 +95,7 @@ test('a change during a rest does not wait for its end; one while it fails is no
 	t.is(schedule.begin(1e9), undefined);
 });
 
-test('back to how it last ran well, after a run that failed: it runs for that, too', t => {
+test('runs for a revert that follows a failed run', t => {
 	const schedule = new HookSchedule(0, 0, A1);
 	schedule.saw(A2, 0);
 	schedule.begin(0);
@@ -106,7 +106,7 @@ test('back to how it last ran well, after a run that failed: it runs for that, t
 	t.is(schedule.begin(1e9), undefined);
 });
 
-test('another program, other patterns: what failed is tried at once, what it names no more is no removal', t => {
+test('retries immediately after the hook changes, and ignores files that no longer match', t => {
 	const schedule = new HookSchedule(1000, 0, A2B);
 	schedule.renew(stamps => new Map([...stamps].filter(([path]) => path === 'a')), 0);
 	schedule.saw(A2, 0);
@@ -121,11 +121,11 @@ test('another program, other patterns: what failed is tried at once, what it nam
 	t.is(schedule.begin(1e9), undefined);
 });
 
-test('a run is for what was seen long enough ago; what comes in between is for the next one', t => {
+test('runs only for changes older than the cache timeout, and defers newer ones', t => {
 	const schedule = new HookSchedule(1000, 1000, A1);
 	schedule.saw(A2, 0);
 	schedule.saw(A2, 1000);
-	t.deepEqual(schedule.begin(1000), ['a'], 'seen a second ago');
+	t.deepEqual(schedule.begin(1000), ['a'], 'scanned a second ago');
 	schedule.ended(true, 1000);
 	schedule.saw(A1, 2000);
 	schedule.saw(A2B, 2900);
@@ -134,7 +134,7 @@ test('a run is for what was seen long enough ago; what comes in between is for t
 	t.is(schedule.begin(3000), undefined);
 	t.false(schedule.isDue(3899));
 	schedule.saw(files({a: '2', b: '1', c: '1'}), 3500);
-	t.deepEqual(schedule.begin(3900), ['b'], 'not what was seen half a second ago');
+	t.deepEqual(schedule.begin(3900), ['b'], 'excludes the change from half a second ago');
 	schedule.saw(files({a: '2', b: '1', c: '1'}), 4001);
 	schedule.ended(true, 4100);
 	t.deepEqual(schedule.done, A2B);
@@ -142,7 +142,7 @@ test('a run is for what was seen long enough ago; what comes in between is for t
 	t.deepEqual(schedule.begin(4900), ['c']);
 });
 
-test('a new file that is gone again before its run has settled runs nothing', t => {
+test('does not run for a file that is deleted before the cache timeout', t => {
 	const schedule = new HookSchedule(0, 1000, A1);
 	schedule.saw(A2B, 0);
 	t.is(schedule.begin(0), undefined);
@@ -150,7 +150,7 @@ test('a new file that is gone again before its run has settled runs nothing', t 
 	t.is(schedule.begin(1e9), undefined);
 });
 
-/** A generator of numbers that is the same each time. */
+/** Creates a deterministic random number generator. */
 const numbers = (seed: number): ((below: number) => number) => {
 	let state = seed;
 	return below => {
@@ -159,7 +159,7 @@ const numbers = (seed: number): ((below: number) => number) => {
 	};
 };
 
-test('any order of changes, looks, ends: when all rests, it has run well for what is there, never two at once', t => {
+test('converges on the final tree without overlapping runs, for random event orders', t => {
 	for (let seed = 1; seed <= 300; seed++) {
 		const number = numbers(seed);
 		let tree = new Map<string, string>();
@@ -193,7 +193,7 @@ test('any order of changes, looks, ends: when all rests, it has run well for wha
 	}
 });
 
-/** Directories by path; a name that is itself a path there is a directory. */
+/** Fakes a directory listing. An entry is a directory if its path is a key of `directories`. */
 const tree =
 	(directories: Readonly<Record<string, readonly string[]>>, asked: string[] = []): ListDirectory =>
 	async path => {
@@ -221,7 +221,7 @@ const TREE = {
 	'tenants/two': ['quota'],
 };
 
-test('look: files that match, in directories in which they can be, and no other directory', async t => {
+test('scan lists only directories that can contain matches', async t => {
 	const asked: string[] = [];
 	const found = await lookAt(['haproxy/*.cfg', 'tenants/*/quota'], tree(TREE, asked));
 	t.deepEqual([...found.keys()].toSorted(), ['haproxy/a.cfg', 'tenants/one/quota', 'tenants/two/quota']);
@@ -229,7 +229,7 @@ test('look: files that match, in directories in which they can be, and no other 
 	t.is(found.get('haproxy/a.cfg'), 'stamp of a.cfg');
 });
 
-test('look: any depth, but never the machinery', async t => {
+test('scan descends to any depth but skips .hekafs', async t => {
 	const found = await lookAt(['**/*.cfg'], tree(TREE));
 	t.deepEqual([...found.keys()].toSorted(), [
 		'haproxy/a.cfg',
@@ -245,25 +245,25 @@ test('look: any depth, but never the machinery', async t => {
 	t.is((await lookAt(['*/quota'], tree({'': ['gone'], gone: ['quota']}))).size, 1);
 });
 
-test('look: names are bytes: two that no text can tell apart are two', async t => {
+test('scan distinguishes names that are not valid UTF-8', async t => {
 	const found = await lookAt(['*'], tree({'': ['\u00FF', '\u00FE', 'caf\u00C3\u00A9']}));
 	t.is(found.size, 3);
 	t.is((await lookAt(['caf\u00E9'], tree({'': ['caf\u00C3\u00A9']}))).size, 1);
 });
 
-test('look: a directory that is gone is empty; one that can not be read ends the look', async t => {
+test('scan treats a missing directory as empty and fails on an unreadable one', async t => {
 	t.is((await lookAt(['gone/*'], tree({'': ['gone']}))).size, 0);
 	const broken: ListDirectory = async path =>
 		path.length === 0 ? tree(TREE)(path) : Promise.reject(new Error('ENOTCONN'));
 	await t.throwsAsync(lookAt(['haproxy/*'], broken), {message: 'ENOTCONN'});
 });
 
-test('look: too many files are a fault', async t => {
+test('scan fails if too many files match', async t => {
 	const many = Array.from({length: 65_537}, (_, i) => `f${i}`);
 	await t.throwsAsync(lookAt(['*'], tree({'': many})), {message: /more than 65536 files/});
 });
 
-test('look: differences: changed, new, removed', t => {
+test('diff reports changed, added and removed files', t => {
 	const before = new Map([
 		['same', '1'],
 		['changed', '1'],
@@ -277,7 +277,7 @@ test('look: differences: changed, new, removed', t => {
 	t.deepEqual([...differencesOf(before, now)].toSorted(), ['changed', 'gone', 'new']);
 });
 
-test('look: directories that patterns lead through', t => {
+test('derives the directory patterns from file patterns', t => {
 	t.deepEqual(patternsOfDirectories(['a/*/c', 'top']), ['a', 'a/*']);
 	t.deepEqual(patternsOfDirectories(['**/x/y', 'a/**', 'a/b/**/c']), ['**', 'a', 'a/**', 'a/b', 'a/b/**']);
 });

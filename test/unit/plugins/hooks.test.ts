@@ -1,4 +1,4 @@
-/** The folder of hooks: what its files say, which can't be used, what is remembered. No hook runs here. */
+/** Loading hooks: header settings, reloads and persisted state. No hook is executed here. */
 import {chmodSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -16,7 +16,7 @@ const file = (head: string): PluginFile => ({
 	settings: settingsOf(head),
 });
 
-test('the head of a hook: paths, delay and limit in seconds, each within bounds', t => {
+test('parses paths, delay and limit from the header and checks their bounds', t => {
 	t.deepEqual(hookSettings(file('# hekafs-paths: a b/*')), {
 		patterns: ['a', 'b/*'],
 		delayMs: 1000,
@@ -31,14 +31,14 @@ test('the head of a hook: paths, delay and limit in seconds, each within bounds'
 		const settings = hookSettings(file(head));
 		return 'problem' in settings ? settings.problem : '';
 	};
-	t.regex(problemOf(''), /names no paths: a line '# hekafs-paths:/);
+	t.regex(problemOf(''), /; its header needs a line '# hekafs-paths:/);
 	t.regex(problemOf('# hekafs-paths: /a'), /begins with a slash/);
 	for (const value of ['-1', 'x', '1e3', '3601', ''])
 		t.regex(
 			problemOf(`# hekafs-paths: a\n# hekafs-delay: ${value}`),
-			/hekafs-delay: '.*' is no number of seconds/,
+			/hekafs-delay: '.*' is not a number of seconds/,
 		);
-	t.regex(problemOf('# hekafs-paths: a\n# hekafs-limit: 0'), /hekafs-limit: '0' is no number/);
+	t.regex(problemOf('# hekafs-paths: a\n# hekafs-limit: 0'), /hekafs-limit: '0' is not a number/);
 });
 
 const folder = (
@@ -55,7 +55,7 @@ const folder = (
 	return {outer, inner, put};
 };
 
-test('hooks come, are exchanged, and go; a broken version leaves the one before; others may not write the folders', async t => {
+test('loads, replaces and unloads hooks, keeps the last valid version, and refuses writable folders', async t => {
 	const {outer, inner, put} = folder(t);
 	const said: string[] = [];
 	const hooks = new Hooks({
@@ -84,7 +84,7 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 	put('a', '# hekafs-delay: never\n# hekafs-paths: x/*');
 	t.true(await hooks.renew(0));
 	t.deepEqual(hooks.patterns, ['x/*', 'y']);
-	t.regex(said.at(-1)!, /hook a can't be used: .*; the one before stays in use/);
+	t.regex(said.at(-1)!, /hook a failed to load: .*; keeping the previous version/);
 	put('a', '# hekafs-paths: z  ');
 	t.true(await hooks.renew(0));
 	t.deepEqual(hooks.patterns, ['z', 'y']);
@@ -97,7 +97,7 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 	rmSync(join(inner, 'a'));
 	t.true(await hooks.renew(0));
 	for (let tries = 0; memory.read('a').size > 0 && tries < 1000; tries++) await delay(5);
-	t.is(memory.read('a').size, 0, 'the next one of that name is a new hook');
+	t.is(memory.read('a').size, 0, 'a later hook of the same name starts without state');
 	chmodSync(outer, 0o777);
 	t.true(await hooks.renew(0));
 	t.is(hooks.all.length, 0);
@@ -110,7 +110,7 @@ test('hooks come, are exchanged, and go; a broken version leaves the one before;
 	t.deepEqual([hooks.all.length, hooks.problems.length], [0, 0]);
 });
 
-test('what is remembered is read again, for nobody else to read; damaged or absent it is nothing', async t => {
+test('persists hook state, and treats a missing or corrupt file as empty', async t => {
 	const {outer} = folder(t);
 	const directory = join(outer, 'memory');
 	const memory = new HookMemory(directory);
@@ -129,7 +129,7 @@ test('what is remembered is read again, for nobody else to read; damaged or abse
 	t.is(readFileSync(join(directory, 'a.json'), 'utf8'), '{"format":1}');
 });
 
-test('the example is a hook', async t => {
+test('the haproxy example has a valid header', async t => {
 	// This file runs as dist/test/unit/plugins/hooks.test.js.
 	const example = fileURLToPath(new URL('../../../../examples/hekafs.d/hooks.d/haproxy', import.meta.url));
 	// Installed as a copy, because other users may be able to write to the directories above the clone.

@@ -1,4 +1,4 @@
-/** What was refused last: kept, withdrawn, bounded, and one line each whatever the path is. */
+/** The list of recent rejections: format, withdrawal and size limits. */
 import test from 'ava';
 import {type Rejection, Rejections, rejectionText, TEXT_MAX_BYTES} from '../../../src/plugins/validators.ts';
 
@@ -11,7 +11,7 @@ const rejection = (path: string, fh?: number): Rejection => ({
 	fh,
 });
 
-test('lines, oldest first; control characters in paths stay in their line', t => {
+test('lists rejections oldest first and escapes control characters in paths', t => {
 	const kept = new Rejections();
 	kept.add(rejection('a'));
 	kept.add(rejection('b\n\tc'));
@@ -19,10 +19,10 @@ test('lines, oldest first; control characters in paths stay in their line', t =>
 		kept.text,
 		'1970-01-01T00:00:00.000Z\ta\tv.mjs\tno\n1970-01-01T00:00:00.000Z\tb\\x0a\\x09c\tv.mjs\tno\n',
 	);
-	t.is(rejectionText(rejection('a')), 'refused a of user 7: v.mjs: no');
+	t.is(rejectionText(rejection('a')), 'refused a from uid 7: v.mjs: no');
 });
 
-test('what a handle wrote is told once, and not at all when it was accepted in the end', t => {
+test('keeps one rejection per handle, and withdraws it if the content is accepted later', t => {
 	const kept = new Rejections();
 	kept.add(rejection('a', 1));
 	kept.add(rejection('b', 1));
@@ -33,19 +33,19 @@ test('what a handle wrote is told once, and not at all when it was accepted in t
 	kept.add(rejection('c', 1));
 	t.deepEqual(kept.settle(1)?.path, Buffer.from('c'));
 	t.is(kept.settle(1), undefined);
-	// The number of the handle comes again.
+	// The handle number is reused.
 	t.false(kept.accepted(1));
 	t.regex(kept.text, /\tc\t/);
 });
 
-test('the last hundred', t => {
+test('keeps the last 100 rejections', t => {
 	const kept = new Rejections();
 	for (let i = 0; i < 150; i++) kept.add(rejection(`p${i}`));
 	t.is(kept.text.split('\n').length, 101);
 	t.true(kept.text.includes('\tp149\t') && !kept.text.includes('\tp49\t'));
 });
 
-test('long paths leave room for the other texts of .hekafs', t => {
+test('limits the text size, so that long paths leave room for the other files in .hekafs', t => {
 	const kept = new Rejections();
 	for (let i = 0; i < 100; i++) kept.add(rejection(`${i}${'\u0002'.repeat(3000)}`));
 	t.true(kept.text.length <= TEXT_MAX_BYTES);

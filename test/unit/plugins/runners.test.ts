@@ -1,4 +1,4 @@
-/** Validators in JavaScript: one process answers question after question, until it ends. Commands: what their exit codes mean. */
+/** Validator runners: reuse and restart of a module's subprocess, and the exit codes of commands. */
 import test from 'ava';
 import {type PluginFile} from '../../../src/plugins/folder.ts';
 import {CommandRunner, ModuleRunner, type RunnerJob} from '../../../src/plugins/runners.ts';
@@ -9,9 +9,9 @@ const FILE: PluginFile = {name: 'v.mjs', file: '/bin/sh', kind: 'module', stamp:
 const JOB = {path: 'a', content: Buffer.from(''), root: '/'};
 const QUESTIONS = 20;
 
-/** A process that accepts all contents but those of `silent`. */
+/** Accepts every job, except that it never replies for the path `silent`. */
 class FakeProcess {
-	/** How many wait for its end. */
+	/** Number of callbacks attached to `ended`. */
 	listeners = 0;
 	end: (how: string) => void = () => undefined;
 	readonly ended = new Promise<ConfinedEnd>(resolve => {
@@ -35,7 +35,7 @@ class FakeProcess {
 	readonly kill = (): void => undefined;
 }
 
-test.serial('however much it is asked, its end is waited for once', async t => {
+test.serial('reuses one subprocess, subscribes to its exit once, and restarts it after an exit', async t => {
 	const processes: FakeProcess[] = [];
 	confineThrough((_argv, {onMessage}) => {
 		processes.push(new FakeProcess(onMessage!));
@@ -50,14 +50,18 @@ test.serial('however much it is asked, its end is waited for once', async t => {
 	const unanswered = runner.run({...JOB, path: 'silent'}, 60_000);
 	setImmediate(() => processes[0]!.end('it was ended by SIGKILL'));
 	t.deepEqual(await unanswered, {kind: 'failed', message: 'it was ended by SIGKILL'});
-	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'}, 'by another process');
+	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'}, 'a new process handles the job');
 	processes[1]!.end('it ended with exit code 0');
 	await processes[1]!.ended;
-	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'accepted'}, 'one that ended unasked is replaced, too');
+	t.deepEqual(
+		await runner.run(JOB, 60_000),
+		{kind: 'accepted'},
+		'a process that exits between jobs is also replaced',
+	);
 	t.is(processes.length, 3);
 });
 
-test.serial('each exit code of a command but 0 refuses, unless the shell could not run it', async t => {
+test.serial('treats a non-zero exit code as a rejection, except for 126 and 127', async t => {
 	let code: number | null = 0;
 	confineThrough(() => ({
 		send: () => undefined,

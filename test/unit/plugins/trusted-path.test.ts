@@ -22,7 +22,10 @@ const OTHER_USER = 4242;
 // Changing the owner of a file needs root, which `sudo ./run-tests` provides.
 const rootTest = process.getuid?.() === 0 ? test : test.skip;
 
-/** Creates the given files, all executable, and symbolic links. @returns a function that makes a relative path absolute */
+/**
+ * Creates the given files, all executable, and symbolic links. @returns A function that makes a relative path
+ * absolute.
+ */
 const createTree = (
 	t: ExecutionContext,
 	files: readonly string[],
@@ -124,7 +127,7 @@ test('executes the resolved path of a validator', async t => {
 	t.deepEqual(await runner.run(JOB, 60_000), {kind: 'refused', message: at('opt/bin/check')});
 });
 
-/** Scans the hooks, calls `afterScan`, and triggers the hook. @returns the log lines of that run */
+/** Scans the hooks, calls `afterScan`, and triggers the hook. @returns The log lines of that run. */
 const runHookOnce = async (at: (path: string) => string, afterScan: () => void): Promise<string> => {
 	const lines: string[] = [];
 	let onChange = (): void => undefined;
@@ -148,7 +151,7 @@ const runHookOnce = async (at: (path: string) => string, afterScan: () => void):
 test('executes the resolved path of a hook', async t => {
 	const at = createTree(t, ['opt/hook'], {'plugins/hooks.d/link': '/opt/hook'});
 	writeFileSync(at('opt/hook'), '#!/bin/sh\n# hekafs-paths: *\necho "$0"; exit 1\n');
-	t.true((await runHookOnce(at, () => undefined)).includes(`says: ${at('opt/hook')}\n`));
+	t.true((await runHookOnce(at, () => undefined)).includes(`output: ${at('opt/hook')}\n`));
 });
 
 test('does not start a hook whose path became unsafe after the scan', async t => {

@@ -1,4 +1,4 @@
-/** One validator: in order, with a bound on waiting, with rests after failures, and out of use at any moment. And how it is loaded. */
+/** Validators: job order, queue limit, backoff, stopping, and retries of failed loads. */
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -9,7 +9,7 @@ import {type ConfinedEnd, confineThrough} from '../../../src/subprocess/sandbox.
 
 const job = (path: string): ValidatorJob => ({path, content: Buffer.from(''), root: '/'});
 
-/** A runner that answers when it is told. */
+/** Creates a fake runner whose jobs the test resolves by hand. */
 const runner = (): Runner & {
 	asked: string[];
 	answer: (outcome: ValidatorOutcome) => void;
@@ -33,7 +33,7 @@ const runner = (): Runner & {
 
 const settled = async (): Promise<void> => new Promise(resolve => setImmediate(resolve));
 
-test('one content after the other, each with its own answer, all counted', async t => {
+test('runs jobs in order and counts each outcome', async t => {
 	const r = runner();
 	const validator = new Validator('v', ['*'], r, 1000);
 	const answers = [validator.check(job('a')), validator.check(job('b')), validator.check(job('c'))];
@@ -56,7 +56,7 @@ test('one content after the other, each with its own answer, all counted', async
 	t.is(r.prepared, 1);
 });
 
-test('after two failures in a row it is not asked for a while; an answer in between begins anew', async t => {
+test('backs off after two consecutive failures, and resets the count after a result', async t => {
 	const r = runner();
 	const validator = new Validator('v', ['*'], r, 1000);
 	const ask = async (outcome: ValidatorOutcome): Promise<ValidatorOutcome> => {
@@ -70,25 +70,25 @@ test('after two failures in a row it is not asked for a while; an answer in betw
 	await ask({kind: 'failed', message: 'loop'});
 	await ask({kind: 'failed', message: 'loop'});
 	t.is(r.asked.length, 4);
-	t.like(await validator.check(job('a')), {kind: 'failed', message: 'loop; it is asked again in 1 s'});
+	t.like(await validator.check(job('a')), {kind: 'failed', message: 'loop; next attempt in 1 s'});
 	t.is(r.asked.length, 4);
 	t.deepEqual([0, 1, 2, 3, 4, 40].map(restAfterFailures), [0, 0, 500, 1000, 2000, 30_000]);
 });
 
-test('more than 128 waiting contents are not taken; taken out of use it has no word on any', async t => {
+test('limits the queue to 128 jobs, and discards all results once stopped', async t => {
 	const r = runner();
 	const validator = new Validator('v', ['*'], r, 1000);
 	const answers = Array.from({length: 129}, async () => validator.check(job('a')));
-	t.like(await validator.check(job('b')), {kind: 'failed', message: '128 other files wait for it'});
+	t.like(await validator.check(job('b')), {kind: 'failed', message: 'queue is full (128 files)'});
 	validator.end();
 	r.answer({kind: 'refused', message: 'late'});
 	t.true((await Promise.all(answers)).every(({kind}) => kind === 'gone'));
 });
 
-/** Far more than can be due: the rests become longer. */
+/** Far more scans than retries can become due, because the backoff grows. */
 const LOOKS = 50;
 
-test('one that could not be loaded is tried again though its file is the same; it rests, and the log tells it once', async t => {
+test('retries a failed load with backoff even if the file is unchanged, and logs it once', async t => {
 	const directory = mkdtempSync(join(tmpdir(), 'hekafs-validators-'));
 	t.teardown(() => rmSync(directory, {recursive: true}));
 	const write = (text: string): void => writeFileSync(join(directory, 'v.mjs'), text, {mode: 0o644});
@@ -117,7 +117,9 @@ test('one that could not be loaded is tried again though its file is the same; i
 	said.length = 0;
 	started = 0;
 	for (let i = 0; i < LOOKS; i++) t.false(await validators.renew());
-	t.true(started < LOOKS, 'not at each look');
-	t.deepEqual(said, ["validator v.mjs can't be used: it was ended by SIGKILL; the one before stays in use"]);
+	t.true(started < LOOKS, 'the load is not retried on every scan');
+	t.deepEqual(said, [
+		'validator v.mjs failed to load: it was ended by SIGKILL; keeping the previous version',
+	]);
 	t.deepEqual(validators.patterns, ['*']);
 });

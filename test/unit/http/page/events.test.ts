@@ -1,4 +1,4 @@
-/** The event stream of the status page: changes only, bounded clients, heartbeats, slow readers dropped. */
+/** The event stream of the status page: incremental updates, the client limit, heartbeats and slow clients. */
 import {once, setMaxListeners} from 'node:events';
 import {createServer, type Server} from 'node:http';
 import {connect, type AddressInfo} from 'node:net';
@@ -17,7 +17,7 @@ interface Watched extends AsyncDisposable {
 const serve = async (options: Omit<WatchOptions, 'signal'>): Promise<Watched> => {
 	const watchers = new Watchers();
 	const closing = new AbortController();
-	// In hekafsd each request has a signal of its own.
+	// In hekafsd, each request has its own signal.
 	setMaxListeners(0, closing.signal);
 	const server: Server = createServer((_request, response) => {
 		try {
@@ -44,12 +44,12 @@ const serve = async (options: Omit<WatchOptions, 'signal'>): Promise<Watched> =>
 
 const until = async (condition: () => boolean, what: string): Promise<void> => {
 	for (const end = Date.now() + 10_000; !condition();) {
-		if (Date.now() > end) throw new Error(`never: ${what}`);
+		if (Date.now() > end) throw new Error(`timed out waiting until ${what}`);
 		await new Promise(resolve => setTimeout(resolve, 5));
 	}
 };
 
-/** Reads events as they come, in the background. */
+/** Collects the stream in the background. */
 const listen = (response: Response): {readonly text: () => string; readonly ended: Promise<void>} => {
 	let text = '';
 	const ended = (async () => {
@@ -62,23 +62,23 @@ const eventsIn = (text: string): Record<string, string>[] =>
 		match => (JSON.parse(match[1]!) as {sections: Record<string, string>}).sections,
 	);
 
-test('first everything, then only what has changed, and heartbeats between', async t => {
+test('sends all sections first, then only changes and heartbeats', async t => {
 	let now: Record<string, string> = {a: '1', b: '1\n2'};
 	await using watched = await serve({sections: () => now, lookMs: 5, heartbeatMs: 20});
 	const response = await fetch(watched.url);
 	t.is(response.headers.get('content-type'), 'text/event-stream; charset=utf-8');
 	t.is(response.headers.get('cache-control'), 'no-store');
 	const stream = listen(response);
-	await until(() => (stream.text().match(/^:$/gm) ?? []).length > 1, 'two heartbeats');
+	await until(() => (stream.text().match(/^:$/gm) ?? []).length > 1, 'two heartbeats have arrived');
 	now = {a: '1', b: '3'};
-	await until(() => eventsIn(stream.text()).length > 1, 'a second event');
+	await until(() => eventsIn(stream.text()).length > 1, 'a second event has arrived');
 	t.deepEqual(eventsIn(stream.text()), [{a: '1', b: '1\n2'}, {b: '3'}]);
 	watched.closing.abort();
 	await stream.ended;
-	await until(() => watched.watchers.count === 0, 'nobody watches');
+	await until(() => watched.watchers.count === 0, 'all clients are gone');
 });
 
-test('more watchers than the limit are told to come again; one that leaves makes room', async t => {
+test('returns 503 above the client limit until a client disconnects', async t => {
 	await using watched = await serve({sections: () => ({a: '1'})});
 	const leaving = Array.from({length: MAX_WATCHERS}, () => new AbortController());
 	await Promise.all(leaving.map(async ({signal}) => fetch(watched.url, {signal})));
@@ -86,24 +86,24 @@ test('more watchers than the limit are told to come again; one that leaves makes
 	t.is(refused.status, 503);
 	t.is(refused.headers.get('retry-after'), '10');
 	leaving[0]!.abort();
-	await until(() => watched.watchers.count === MAX_WATCHERS - 1, 'one has left');
+	await until(() => watched.watchers.count === MAX_WATCHERS - 1, 'one client has disconnected');
 	t.is((await fetch(watched.url)).status, 200);
 	for (const each of leaving.slice(1)) each.abort();
 });
 
-test('who does not read is dropped', async t => {
+test('disconnects a client that does not read', async t => {
 	let n = 0;
 	await using watched = await serve({sections: () => ({a: `${n++}`.padEnd(200_000, '.')}), lookMs: 1});
 	const socket = connect(watched.port, '127.0.0.1', () => socket.write('GET / HTTP/1.1\r\nHost: x\r\n\r\n'));
 	socket.on('error', () => undefined);
 	socket.pause();
-	await until(() => watched.watchers.count === 1, 'it watches');
-	await until(() => watched.watchers.count === 0, 'it is dropped');
+	await until(() => watched.watchers.count === 1, 'the client is connected');
+	await until(() => watched.watchers.count === 0, 'the client is disconnected');
 	t.true(n > 2);
 	socket.destroy();
 });
 
-test('sections that can not be made end the stream, not the daemon', async t => {
+test('closes the stream if rendering fails', async t => {
 	let fail = false;
 	const sections = (): Record<string, string> => {
 		if (fail) throw new Error('broken');
@@ -111,13 +111,13 @@ test('sections that can not be made end the stream, not the daemon', async t => 
 	};
 	await using watched = await serve({sections, lookMs: 5});
 	const stream = listen(await fetch(watched.url));
-	await until(() => eventsIn(stream.text()).length === 1, 'the first event');
+	await until(() => eventsIn(stream.text()).length === 1, 'the first event has arrived');
 	fail = true;
 	await t.throwsAsync(stream.ended);
-	await until(() => watched.watchers.count === 0, 'nobody watches');
+	await until(() => watched.watchers.count === 0, 'all clients are gone');
 });
 
-test('GET / is a page for browsers and text for others; both doors have events', async t => {
+test('serves HTML to browsers and text to other clients, and streams events', async t => {
 	await using node = await startNode();
 	const url = `http://127.0.0.1:${node.port}`;
 	const page = await fetch(`${url}/`, {headers: {accept: 'text/html,*/*;q=0.8'}});
@@ -134,6 +134,6 @@ test('GET / is a page for browsers and text for others; both doors have events',
 	const reader = events.body!.getReader();
 	let text = '';
 	while (!text.includes('data: ')) text += Buffer.from((await reader.read()).value).toString();
-	t.true('verdict' in eventsIn(text)[0]!);
+	t.true('health' in eventsIn(text)[0]!);
 	leaving.abort();
 });

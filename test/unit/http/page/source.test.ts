@@ -1,4 +1,4 @@
-/** What the page may show of the journal, and to whom. */
+/** The data of the status page: recent changes and their visibility, heal progress and markers. */
 import test from 'ava';
 import {type LogLine} from '../../../../src/journal/log.ts';
 import {type JournalRecord} from '../../../../src/journal/format.ts';
@@ -30,7 +30,7 @@ const record = (timeMs: number, more: Partial<JournalRecord> = {}): LogLine => (
 const source = (changes: PageChanges): PageSource =>
 	new PageSource({report: () => REPORT, look: () => undefined, changes, peerPort: 8080});
 
-test('paths and users are shown only where they were asked for, or to root on this node', t => {
+test('shows paths and users only to root, or with --page-changes names', t => {
 	const shown = (setting: PageChanges, names: boolean): string | undefined => {
 		const page = source(setting);
 		page.learn(record(5));
@@ -43,7 +43,7 @@ test('paths and users are shown only where they were asked for, or to root on th
 	for (const setting of ['plain', 'none', 'names'] as const) t.regex(shown(setting, true)!, /secret-name/);
 });
 
-test('the twelve newest changes that took effect, whatever the order in which journals are read', t => {
+test('keeps the 12 newest successful changes regardless of arrival order', t => {
 	const page = source('plain');
 	for (const timeMs of [50, 10, 30, ...Array.from({length: 20}, (_, i) => 100 + i), 20])
 		page.learn(record(timeMs));
@@ -61,7 +61,7 @@ test('a rename shows both names', t => {
 	t.is(page.state(false).changes?.[0]?.names?.path, 'a\\x0a → b');
 });
 
-test('the most heals that were pending is kept until there are none', t => {
+test('tracks the peak of pending heals until the count reaches zero', t => {
 	const page = source('plain');
 	const peaks = [3, 40, 12, 0, 5].map(pending => {
 		page.counted(pending);
@@ -70,7 +70,7 @@ test('the most heals that were pending is kept until there are none', t => {
 	t.deepEqual(peaks, [3, 40, 40, 0, 5]);
 });
 
-test('markers are those that are valid and stand under their own name', t => {
+test('counts only valid markers whose file name matches their UUID', t => {
 	const set = setOf(1, [1, 2]);
 	const markers = [
 		markerRead(1),
