@@ -1,9 +1,9 @@
-# Hosts that have nothing yet get the package at once: nobody uses them.
+# New hosts are not in use yet, so they are all installed in parallel.
 - name: New hosts
   hosts: hekafs
   any_errors_fatal: true
   tasks:
-    - name: Look for the package
+    - name: Check whether the package is installed
       ansible.builtin.stat:
         path: /usr/bin/hfs_config
       register: hekafs_command
@@ -16,7 +16,7 @@
       changed_when: false
       failed_when: hekafs_version.stdout is search('^0[.][12][.]')
 
-    - name: Install it
+    - name: Install the package
       ansible.builtin.include_role:
         name: hekafs
         tasks_from: package
@@ -35,14 +35,14 @@
       when: groups.hekafs_removed | default([])
 
 # One host at a time: an upgrade restarts its brick, and the next host waits until this one is healthy.
-# The first host that fails ends the run, so that a faulty package meets one server and not all.
+# The run stops at the first failure, so that a faulty package affects only one server.
 - name: Config servers
   hosts: hekafs_servers
   serial: 1
   any_errors_fatal: true
   roles: [hekafs]
 
-# After them: a host that is to be no config server any more leaves when its successor is one.
+# These run last, so that a server is retired only after its replacement has been added.
 - name: Other nodes
   hosts: hekafs:!hekafs_servers
   serial: 1

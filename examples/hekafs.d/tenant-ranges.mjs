@@ -1,4 +1,4 @@
-/** Refuses ranges of UIDs and GIDs that are none, or that another tenant has a part of (the tree of hfs_add_tenant). */
+/** Rejects UID and GID ranges, as written by hfs_add_tenant, that are invalid or overlap those of another tenant. */
 import {readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 
@@ -10,7 +10,7 @@ const parse = (text, what) => {
 	const match = /^([1-9]\d{0,9}) ([1-9]\d{0,9})\n?$/.exec(text);
 	const [low, high] = match === null ? [] : [Number(match[1]), Number(match[2])];
 	if (match === null || low > high || high > MAX_ID)
-		throw new Error(`${what} holds no range: two numbers, LOW HIGH, from 1 to ${MAX_ID}`);
+		throw new Error(`${what} is not a valid range: expected two numbers, LOW HIGH, from 1 to ${MAX_ID}`);
 	return {low, high};
 };
 
@@ -22,8 +22,8 @@ const isRange = text => {
 	}
 };
 
-/** Undefined: there is no tenant, or one without such a range. */
-const contentOf = file => {
+/** Returns undefined if the tenant or its range file does not exist. */
+const readIfExists = file => {
 	try {
 		return readFileSync(file, 'utf8');
 	} catch (error) {
@@ -32,19 +32,19 @@ const contentOf = file => {
 	}
 };
 
-/** @param root where the tree can be read: not through the mount point, where a rename may hold the directory */
+/** Other files are read below `root`, because a rename that waits for this validator may lock the directory in the mount point. */
 export default ({path, text, root}) => {
 	const [, tenant, kind] = path.split('/');
 	const {low, high} = parse(text, path);
-	// Two that were invalid before this validator came could not be repaired one after the other.
-	const isRepair = !isRange(contentOf(join(root, path)) ?? text);
+	// A repair ignores other invalid ranges; otherwise two of them would block each other's repair.
+	const isRepair = !isRange(readIfExists(join(root, path)) ?? text);
 	for (const other of readdirSync(join(root, 'tenants'))) {
 		if (other === tenant) continue;
-		const theirs = contentOf(join(root, 'tenants', other, kind));
+		const theirs = readIfExists(join(root, 'tenants', other, kind));
 		if (theirs === undefined || (isRepair && !isRange(theirs))) continue;
 		const range = parse(theirs, `tenants/${other}/${kind}`);
 		if (low > range.high || high < range.low) continue;
-		// A rename is checked before it is done, when the tenant still has its old name, too. A copy of it looks the same.
+		// A rename is validated while the tenant still has its old name, so it cannot be told apart from a copy.
 		const hint =
 			low === range.low && high === range.high
 				? '; to rename a tenant, move it out of tenants first, and then back under the new name'

@@ -1,9 +1,9 @@
-# Tests of the alert rules beside this file, for whoever changes them: promtool test rules hekafs.rules.test.yml
-# (promtool is in Debian's package prometheus). Each names the alerts that fire; every other one is silent.
+# Tests for the alert rules. Run them with: promtool test rules hekafs.rules.test.yml
+# (promtool is in Debian's package prometheus). Each test lists all alerts that must fire.
 rule_files: [hekafs.rules.yml]
 evaluation_interval: 30s
 tests:
-  - name: a healthy cluster raises no alert, nor does one with a single server
+  - name: healthy and single-server clusters raise no alert
     interval: 30s
     input_series:
       - {series: 'up{job="hekafs", instance="h1:8080"}', values: '1x60'}
@@ -16,7 +16,7 @@ tests:
       - {series: 'hekafs_servers{instance="single:8080"}', values: '1x60'}
       - {series: 'hekafs_servers_up{instance="single:8080"}', values: '1x60'}
       - {series: 'hekafs_brick_running{instance="h1:8080"}', values: '1x60'}
-      # A server that was away, healed within ten minutes.
+      # A server returns and is healed within ten minutes.
       - {series: 'hekafs_heals_pending{instance="h1:8080"}', values: '0x10 5x20 0x30'}
       - {series: 'hekafs_split_brain{instance="h1:8080"}', values: '-1x10 0x50'}
       - {series: 'hekafs_mirror_serving{instance="h1:8080"}', values: '0x60'}
@@ -41,13 +41,13 @@ tests:
       - {expr: 'count(ALERTS)', eval_time: 10m}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 30m}
 
-  - name: what is wrong for longer than the alert waits
+  - name: delayed alerts fire once their condition has lasted long enough
     interval: 30s
     input_series:
       - {series: 'up{job="hekafs", instance="h1:8080"}', values: '0x60'}
       - {series: 'hekafs_gate_open{instance="h1:8080"}', values: '0x60'}
       - {series: 'hekafs_verdict{instance="h1:8080", verdict="disagreed"}', values: '1x60'}
-      # Only one of two nodes has lost its way to the server.
+      # Only one of two nodes cannot reach the server.
       - {series: 'hekafs_server_up{instance="h1:8080", uuid="c", address="h3"}', values: '0x60'}
       - {series: 'hekafs_server_up{instance="h2:8080", uuid="c", address="h3"}', values: '1x60'}
       - {series: 'hekafs_servers{instance="h1:8080"}', values: '3x60'}
@@ -73,7 +73,7 @@ tests:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 3m
         exp_samples:
-          - {labels: '{alertname="HekafsNodeSilent"}', value: 1}
+          - {labels: '{alertname="HekafsNodeUnresponsive"}', value: 1}
           - {labels: '{alertname="HekafsWritesRefused"}', value: 1}
           - {labels: '{alertname="HekafsServersDisagree"}', value: 1}
           - {labels: '{alertname="HekafsServerDown"}', value: 1}
@@ -82,17 +82,17 @@ tests:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 15m
         exp_samples:
-          - {labels: '{alertname="HekafsNodeSilent"}', value: 1}
+          - {labels: '{alertname="HekafsNodeUnresponsive"}', value: 1}
           - {labels: '{alertname="HekafsWritesRefused"}', value: 1}
           - {labels: '{alertname="HekafsServersDisagree"}', value: 1}
           - {labels: '{alertname="HekafsServerDown"}', value: 1}
-          - {labels: '{alertname="HekafsLastServers"}', value: 1}
+          - {labels: '{alertname="HekafsQuorumAtRisk"}', value: 1}
           - {labels: '{alertname="HekafsBrickDown"}', value: 1}
-          - {labels: '{alertname="HekafsCopyNotKept"}', value: 1}
+          - {labels: '{alertname="HekafsMirrorIncomplete"}', value: 1}
           - {labels: '{alertname="HekafsSlowWrites"}', value: 1}
           - {labels: '{alertname="HekafsNodeBehind"}', value: 1}
 
-  - name: what is told at once, with whom it is about
+  - name: immediate alerts fire with the labels of the affected node
     interval: 30s
     input_series:
       - {series: 'hekafs_heals_pending{instance="h1:8080"}', values: '3x60'}
@@ -107,7 +107,7 @@ tests:
         eval_time: 27m
         exp_samples:
           - {
-              labels: 'ALERTS{alertname="HekafsHealsDontEnd", alertstate="firing", instance="h1:8080", severity="warning"}',
+              labels: 'ALERTS{alertname="HekafsHealsStuck", alertstate="firing", instance="h1:8080", severity="warning"}',
               value: 1,
             }
           - {
@@ -115,11 +115,11 @@ tests:
               value: 1,
             }
           - {
-              labels: 'ALERTS{alertname="HekafsReadingCopy", alertstate="firing", instance="h1:8080", severity="warning"}',
+              labels: 'ALERTS{alertname="HekafsReadingMirror", alertstate="firing", instance="h1:8080", severity="warning"}',
               value: 1,
             }
           - {
-              labels: 'ALERTS{alertname="HekafsOperationsTooLate", alertstate="firing", instance="h1:8080", severity="warning"}',
+              labels: 'ALERTS{alertname="HekafsOperationsTimingOut", alertstate="firing", instance="h1:8080", severity="warning"}',
               value: 1,
             }
           - {
@@ -132,9 +132,9 @@ tests:
             }
     alert_rule_test:
       - eval_time: 27m
-        alertname: HekafsReadingCopy
+        alertname: HekafsReadingMirror
         exp_alerts:
           - exp_labels: {severity: warning, instance: 'h1:8080'}
             exp_annotations:
-              summary: 'h1:8080 reads from its own copy, which is 27m 0s old'
-              description: 'On it: hfs_config status'
+              summary: 'h1:8080 reads from its local mirror, which is 27m 0s old'
+              description: 'On that node, run: hfs_config status'

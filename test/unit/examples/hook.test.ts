@@ -1,4 +1,4 @@
-/** The hook of examples/hekafs.d/hooks.d: haproxy is reloaded when it takes its configuration, else the hook fails. */
+/** The example haproxy hook: it reloads haproxy if the configuration is valid, and fails otherwise. */
 import {spawnSync} from 'node:child_process';
 import {chmodSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -9,7 +9,7 @@ import test from 'ava';
 // This file runs as dist/test/unit/examples/hook.test.js.
 const HOOK = fileURLToPath(new URL('../../../../examples/hekafs.d/hooks.d/haproxy', import.meta.url));
 
-test('nothing without a file; a reload; no reload of what haproxy does not take', t => {
+test('reloads haproxy only if configuration files exist and are valid', t => {
 	const root = mkdtempSync(join(tmpdir(), 'hekafs-hook-'));
 	t.teardown(() => rmSync(root, {recursive: true}));
 	mkdirSync(join(root, 'haproxy'));

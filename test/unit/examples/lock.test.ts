@@ -1,4 +1,4 @@
-/** The lock between scripts: many at once, holders that die or are slow, and readers meanwhile. */
+/** The lock of the example scripts: contention, dead and slow holders, and concurrent readers. */
 import {spawn} from 'node:child_process';
 import {existsSync, mkdirSync, readFileSync, statSync, writeFileSync} from 'node:fs';
 import {setTimeout as delay} from 'node:timers/promises';
@@ -7,12 +7,12 @@ import {EXAMPLES, ScriptTree} from '../../support/script-tree.ts';
 
 const until = async (condition: () => boolean, timeoutMs = 10_000): Promise<void> => {
 	for (const deadline = Date.now() + timeoutMs; !condition();) {
-		if (Date.now() > deadline) throw new Error('the condition did not come true in time');
+		if (Date.now() > deadline) throw new Error('timed out waiting for the condition');
 		await delay(10);
 	}
 };
 
-/** Starts a script that holds the lock until it is killed. @returns a function that kills it with SIGKILL */
+/** Starts a script that holds the lock until it is killed. @returns A function that kills it with SIGKILL. */
 const holdLock = async (
 	tree: ScriptTree,
 	code: string,
@@ -32,7 +32,7 @@ const holdLock = async (
 	};
 };
 
-test('of 8 processes that want overlapping ranges exactly one wins, three times over', async t => {
+test('exactly one of 8 processes with overlapping ranges succeeds, in each of three rounds', async t => {
 	const tree = new ScriptTree(t);
 	for (const round of [1, 2, 3]) {
 		const base = round * 1000;
@@ -55,7 +55,7 @@ test('of 8 processes that want overlapping ranges exactly one wins, three times 
 	t.deepEqual(tree.names('.hfs-locks'), ['held']);
 });
 
-test('8 processes that add what does not collide all win', async t => {
+test('all of 8 processes with disjoint ranges succeed', async t => {
 	const tree = new ScriptTree(t);
 	const outcomes = await Promise.all(
 		Array.from({length: 8}, async (_, i) =>
@@ -69,7 +69,7 @@ test('8 processes that add what does not collide all win', async t => {
 	t.is((await tree.run('hfs_list_tenants', [])).out.split('\n').length, 9);
 });
 
-test('of 8 processes that add the same name exactly one wins, and its tenant is whole', async t => {
+test('exactly one of 8 processes adding the same name succeeds, and its tenant is complete', async t => {
 	const tree = new ScriptTree(t);
 	const outcomes = await Promise.all(
 		Array.from({length: 8}, async (_, i) =>
@@ -82,22 +82,22 @@ test('of 8 processes that add the same name exactly one wins, and its tenant is 
 	t.is(readFileSync(tree.path('tenants', 'same', 'uid_range'), 'utf8'), `${winner + 1}0 ${winner + 1}9\n`);
 });
 
-test('a holder killed in the middle leaves nothing half-made, and the next one goes on at once', async t => {
+test('a killed holder leaves no partial tenant and does not delay the next script', async t => {
 	const tree = new ScriptTree(t);
-	// What hfs_add_tenant has built just before it would publish.
+	// The state of hfs_add_tenant just before it publishes.
 	const kill = await holdLock(tree, 'mkdir "$new/half" && echo secret >"$new/half/credential"');
 	await kill();
 	t.deepEqual(tree.names('tenants'), []);
 	const startMs = Date.now();
 	t.is((await tree.run('hfs_add_tenant', ['whole', 'p', '1', '2', '1', '2'])).code, 0);
-	// The lock of a holder that can't be judged counts as stale after 30 s only.
+	// A holder whose liveness is unknown would only count as stale after 30 s.
 	t.true(Date.now() - startMs < 20_000);
 	t.deepEqual(tree.names('tenants'), ['whole']);
 	t.deepEqual(tree.names('.hfs-locks'), ['held']);
 	t.deepEqual(tree.names('.hfs-locks', 'held'), []);
 });
 
-test('scripts killed at random moments leave whole tenants or none', async t => {
+test('scripts killed at random moments leave complete tenants or none', async t => {
 	const tree = new ScriptTree(t);
 	for (let i = 0; i < 20; i++) {
 		const child = spawn(
@@ -119,7 +119,7 @@ test('scripts killed at random moments leave whole tenants or none', async t => 
 	t.deepEqual(tree.names('.hfs-locks'), ['held']);
 });
 
-test('8 processes that find a dead holder: one takes the lock away, all get their turn', async t => {
+test('8 processes recover from a dead holder and still run one at a time', async t => {
 	const tree = new ScriptTree(t);
 	const kill = await holdLock(tree, ':');
 	await kill();
@@ -131,7 +131,7 @@ test('8 processes that find a dead holder: one takes the lock away, all get thei
 	t.deepEqual(outcomes.map(o => o.code).sort(), [0, 1, 1, 1, 1, 1, 1, 1]);
 });
 
-test('a living holder is waited for, and named when it takes too long', async t => {
+test('waits for a live holder and names it on timeout', async t => {
 	const tree = new ScriptTree(t);
 	const kill = await holdLock(tree, ':');
 	t.teardown(kill);
@@ -141,25 +141,25 @@ test('a living holder is waited for, and named when it takes too long', async t 
 	t.is(code, 1);
 	t.regex(err, /locked for 1 s by holder on .*, process \d+, since /);
 	t.is(tree.names('.hfs-locks', 'held').length, 1, "the holder's lock is untouched");
-	t.is(tree.names('.hfs-locks').length, 1, 'the one that waited has cleaned up');
+	t.is(tree.names('.hfs-locks').length, 1, 'the waiter has cleaned up');
 });
 
-test('a dead holder that can not be taken away is not tried for ever, and the reason is told', async t => {
+test('gives up on a dead holder whose lock cannot be broken, and prints the reason', async t => {
 	const tree = new ScriptTree(t);
 	const kill = await holdLock(tree, ':');
 	await kill();
 	mkdirSync(tree.path('.hekafs'));
 	writeFileSync(tree.path('.hekafs', 'reason'), 'no-quorum\ttoo few servers\tstart them\n');
-	// The gate closes after the script has begun: from then on each rename fails.
+	// Simulates a gate that closes after the script has started: every rename fails.
 	const {code, err} = await tree.shell('mv() { echo >>"$ROOT/tries"; return 1; }\ntake_lock', {
 		HEKAFS_LOCK_WAIT: '1',
 	});
 	t.is(code, 1);
-	t.regex(err, /can't take the lock .*: writes are refused now\n {2}no-quorum: too few servers/);
-	t.true(statSync(tree.path('tries')).size < 100, 'it rests between two tries');
+	t.regex(err, /cannot take the lock .*: writes are refused now\n {2}no-quorum: too few servers/);
+	t.true(statSync(tree.path('tries')).size < 100, 'the script sleeps between attempts');
 });
 
-test('a holder on another node is taken for dead only after it was watched long enough', async t => {
+test('breaks the lock of a remote holder only after the stale timeout', async t => {
 	const tree = new ScriptTree(t);
 	mkdirSync(tree.path('.hfs-locks', 'held', 'elsewhere.1.2.abc', 'new'), {recursive: true});
 	writeFileSync(tree.path('.hfs-locks', 'held', 'elsewhere.1.2.abc', 'holder'), 'a far node\n');
@@ -176,7 +176,7 @@ test('a holder on another node is taken for dead only after it was watched long 
 	t.true(Date.now() - startMs >= 1000);
 });
 
-test('a holder that was only slow is cut off: it can neither publish nor remove any more', async t => {
+test('fences a slow holder, which can then neither publish nor remove', async t => {
 	const tree = new ScriptTree(t);
 	await tree.run('hfs_add_tenant', ['victim', 'p', '1', '2', '1', '2']);
 	const slow = tree.shell(
@@ -190,7 +190,7 @@ test('a holder that was only slow is cut off: it can neither publish nor remove 
 		].join('\n'),
 	);
 	await until(() => existsSync(tree.path('ready')));
-	// It lives on this node, so that only the watch can end its holding.
+	// The holder is alive on this node, so only the stale timeout can break its lock.
 	t.is(
 		(await tree.run('hfs_add_tenant', ['next', 'p', '3', '4', '3', '4'], {env: {HEKAFS_LOCK_STALE: '1'}}))
 			.code,
@@ -199,12 +199,12 @@ test('a holder that was only slow is cut off: it can neither publish nor remove 
 	writeFileSync(tree.path('go'), '');
 	const {code, err} = await slow;
 	t.is(code, 1);
-	t.regex(err, /another node has taken the lock over; nothing was changed/);
+	t.regex(err, /lost the lock to another process; nothing was changed/);
 	t.regex(err, /withdraw 1/);
 	t.deepEqual(tree.names('tenants'), ['next', 'victim']);
 });
 
-/** Names in a tenant's directory; empty when it was removed while we looked. */
+/** Lists a tenant's directory; empty if the directory was removed or replaced meanwhile. */
 const contentOf = (tree: ScriptTree, tenant: string): string[] => {
 	const path = tree.path('tenants', tenant);
 	try {
@@ -216,7 +216,7 @@ const contentOf = (tree: ScriptTree, tenant: string): string[] => {
 	}
 };
 
-test('readers never see half a tenant or half a volume', async t => {
+test('readers never see a partial tenant or volume', async t => {
 	const tree = new ScriptTree(t);
 	const state = {done: false};
 	const writer = (async () => {
@@ -230,7 +230,8 @@ test('readers never see half a tenant or half a volume', async t => {
 	})();
 	while (!state.done) {
 		t.true(['', 't\t10\t19\t20\t29\n'].includes((await tree.run('hfs_list_tenants', [])).out));
-		// A list is no snapshot: of a volume that goes away meanwhile it may show fewer bricks, never part of a line.
+		// A listing is not a snapshot: it may miss bricks of a volume that is being deleted, but never prints a partial
+		// line.
 		t.regex((await tree.run('hfs_list_volumes', [])).out, /^(v\tstopped\t1(\th:\/[123])*\n)?$/);
 		for (const tenant of tree.names('tenants')) {
 			const names = contentOf(tree, tenant);

@@ -1,4 +1,4 @@
-/** The example scripts, one after the other: what they write, what they refuse, and with which words. */
+/** The example scripts, run sequentially: the files they write, the input they refuse, and their messages. */
 import {execFileSync} from 'node:child_process';
 import {existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync} from 'node:fs';
 import {join} from 'node:path';
@@ -26,7 +26,7 @@ test('every script is executable, parses, and shows its usage with exit code 2',
 });
 
 for (const shell of SHELLS)
-	test(`the life of a tenant and a volume, read by ${shell.join(' ')}`, async t => {
+	test(`creates, enables and deletes a tenant and a volume with ${shell.join(' ')}`, async t => {
 		const tree = new ScriptTree(t);
 		const run = async (script: string, ...args: string[]): Promise<string> => {
 			const {code, out, err} = await tree.run(script, args, {shell});
@@ -55,7 +55,7 @@ for (const shell of SHELLS)
 		t.deepEqual(tree.names('.hfs-locks', 'held'), []);
 	});
 
-test('what is written has the documented form and modes', async t => {
+test('writes files with the documented format and modes', async t => {
 	const tree = new ScriptTree(t);
 	await tree.run('hfs_add_tenant', xyzzy);
 	const mode = (...path: string[]): number => statSync(tree.path(...path)).mode & 0o7777;
@@ -71,7 +71,7 @@ test('what is written has the documented form and modes', async t => {
 	t.is(readFileSync(tree.path('volumes', 'v', 'bricks', '0002'), 'utf8'), 'h:/b2\n');
 });
 
-test('a password can come from standard input and stays as it is', async t => {
+test('reads a password from standard input verbatim', async t => {
 	const tree = new ScriptTree(t);
 	const password = ' -n $HOME \\n "\'*\u00e9 ';
 	const {code, err} = await tree.run('hfs_add_tenant', ['A', '-', '1', '2', '3', '4'], {input: password});
@@ -80,10 +80,10 @@ test('a password can come from standard input and stays as it is', async t => {
 	t.is((await tree.run('hfs_add_tenant', ['B', '-', '5', '6', '7', '8'])).code, 2);
 });
 
-// Each that means something by itself has a name of its own.
+// Characters that are special on their own each get a separate name.
 const oddNames = ['*', '?', '~', '#', 'a b', '$(touch x)', 'a"b\'c\\d;e`id`fü%s', 'x'.repeat(200)];
 for (const name of oddNames)
-	test(`a name with odd characters: ${name.slice(0, 20)}`, async t => {
+	test(`handles a name with special characters: ${name.slice(0, 20)}`, async t => {
 		const tree = new ScriptTree(t);
 		// Another tenant that a pattern in the name could match.
 		await tree.run('hfs_add_tenant', ['other', 'p', '1', '2', '1', '2']);
@@ -123,7 +123,7 @@ const wrongNames = [
 	'a\u007f',
 	'x'.repeat(201),
 ];
-test('names that can not be file names or that hide are refused with exit code 2', async t => {
+test('refuses invalid and hidden file names with exit code 2', async t => {
 	const tree = new ScriptTree(t);
 	for (const name of wrongNames) {
 		for (const [script, args] of [
@@ -142,7 +142,7 @@ test('names that can not be file names or that hide are refused with exit code 2
 	t.deepEqual(tree.names('tenants'), []);
 });
 
-test('wrong ranges are refused with exit code 2', async t => {
+test('refuses invalid ranges with exit code 2', async t => {
 	const tree = new ScriptTree(t);
 	for (const range of [
 		['0', '10'],
@@ -162,7 +162,7 @@ test('wrong ranges are refused with exit code 2', async t => {
 	t.deepEqual(tree.names('tenants'), []);
 });
 
-test('ranges never overlap: not at an end, not inside, not around', async t => {
+test('refuses adjoining, contained and enclosing overlaps of ranges', async t => {
 	const tree = new ScriptTree(t);
 	await tree.run('hfs_add_tenant', ['A', 'p', '100', '199', '100', '199']);
 	for (const [low, high] of [
@@ -181,29 +181,29 @@ test('ranges never overlap: not at an end, not inside, not around', async t => {
 	t.is((await tree.run('hfs_add_tenant', ['C', 'p', '1', '4294967294', '1', '2'])).code, 1);
 });
 
-test('a range that can not be read refuses every new one, and says which file', async t => {
+test('refuses new tenants while an existing range is invalid, and names the file', async t => {
 	const tree = new ScriptTree(t);
 	mkdirSync(tree.path('tenants', 'A'));
 	for (const content of ['', 'x y\n', '1\n', '1 2 3\n']) {
 		writeFileSync(tree.path('tenants', 'A', 'uid_range'), content);
 		const {code, err} = await tree.run('hfs_add_tenant', ['B', 'p', '1', '2', '1', '2']);
 		t.is(code, 1);
-		t.regex(err, /A\/uid_range holds no range/);
+		t.regex(err, /A\/uid_range is not a valid range/);
 	}
 	t.is((await tree.run('hfs_list_tenants', [])).out, '');
 });
 
-test('what exists, what does not, what is in use: refused with exit code 1 and a way out', async t => {
+test('refuses duplicate, missing and in-use objects with exit code 1 and a remedy', async t => {
 	const tree = new ScriptTree(t);
 	await tree.run('hfs_add_tenant', xyzzy);
 	await tree.run('hfs_add_volume', ['v', 'h:/b']);
 	await tree.run('hfs_enable_tenant', ['XYZZY', 'v']);
 	for (const [script, args, words] of [
-		['hfs_add_tenant', ['XYZZY', 'p', '1', '2', '1', '2'], /exists already/],
+		['hfs_add_tenant', ['XYZZY', 'p', '1', '2', '1', '2'], /already exists/],
 		['hfs_delete_tenant', ['nobody'], /there is no tenant 'nobody'/],
-		['hfs_add_volume', ['v', 'h:/c'], /exists already/],
-		['hfs_add_volume', ['w', 'h:/b'], /brick h:\/b belongs to a volume already/],
-		['hfs_add_volume', ['w', 'h:/x', 'h:/x'], /brick h:\/x belongs to a volume already/],
+		['hfs_add_volume', ['v', 'h:/c'], /already exists/],
+		['hfs_add_volume', ['w', 'h:/b'], /brick h:\/b already belongs to a volume/],
+		['hfs_add_volume', ['w', 'h:/x', 'h:/x'], /brick h:\/x already belongs to a volume/],
 		['hfs_delete_volume', ['v'], /used by tenant 'XYZZY'/],
 		['hfs_delete_volume', ['w'], /there is no volume 'w'/],
 		['hfs_enable_tenant', ['XYZZY', 'w'], /there is no volume 'w'; nothing was changed/],
@@ -222,14 +222,14 @@ test('what exists, what does not, what is in use: refused with exit code 1 and a
 	t.deepEqual(tree.names('.hfs-locks', 'held'), []);
 });
 
-test('a closed gate is explained by the reason file', async t => {
+test('prints the reason file when the gate is closed', async t => {
 	const tree = new ScriptTree(t);
 	mkdirSync(tree.path('.hekafs'));
 	writeFileSync(
 		tree.path('.hekafs', 'reason'),
 		'no-quorum\tOne of three servers is up.\tStart the others.\n',
 	);
-	// What refuses here is a file in the place of the directory; root ignores modes.
+	// Root ignores modes, so a file in place of the directory causes the failure.
 	writeFileSync(tree.path('.hfs-locks'), '');
 	const {code, err} = await tree.run('hfs_add_tenant', xyzzy);
 	t.is(code, 1);
@@ -238,15 +238,15 @@ test('a closed gate is explained by the reason file', async t => {
 		/writes are refused now\n {2}no-quorum: One of three servers is up\.\n {4}Start the others\.\n$/,
 	);
 	writeFileSync(tree.path('.hekafs', 'writable'), '');
-	t.regex((await tree.run('hfs_add_tenant', xyzzy)).err, /Check the permissions and the space/);
+	t.regex((await tree.run('hfs_add_tenant', xyzzy)).err, /Check the permissions and free space/);
 });
 
-test('a tree that is not initialised or not mounted is told apart', async t => {
+test('distinguishes an uninitialized tree from a missing mount', async t => {
 	const tree = new ScriptTree(t);
 	rmSync(tree.path('tenants'), {recursive: true});
 	t.regex(
 		(await tree.run('hfs_add_tenant', xyzzy)).err,
-		/there is no .*tenants\n {2}Fill in .*hfs_config init/,
+		/there is no .*tenants\n {2}Create the initial tree with: hfs_config init/,
 	);
 	t.is((await tree.run('hfs_list_tenants', [])).code, 1);
 	if (existsSync('/etc/hekafs')) return;

@@ -1,4 +1,4 @@
-/** The validators of examples/hekafs.d: what they refuse, with which words, and that they take what the example scripts write. */
+/** The example validators: what they accept and reject, and their messages. */
 import {mkdirSync, mkdtempSync, rmSync, writeFileSync} from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -15,7 +15,7 @@ interface Example {
 const load = async (name: string): Promise<Example> =>
 	(await import(fileURLToPath(new URL(`../../../../examples/hekafs.d/${name}`, import.meta.url)))) as Example;
 
-test('syntax: JSON and INI', async t => {
+test('syntax.mjs validates JSON and INI files', async t => {
 	const {paths, default: validate} = await load('syntax.mjs');
 	t.deepEqual(checkPatterns(paths), paths);
 	t.true(matcherOf(paths)('d/a.json') && matcherOf(paths)('a.ini') && !matcherOf(paths)('a.conf'));
@@ -24,11 +24,11 @@ test('syntax: JSON and INI', async t => {
 	for (const text of ['', '{', '{"a": }', '[1,]']) t.throws(check('a.json', text));
 	t.notThrows(check('a.ini', '; c\n# c\n\n[s] ; c\nkey = value\nother: value = 1\n empty =\n'));
 	for (const text of ['[open\n', 'word\n', '= value\n', '[]\n', 'a = 1\n\nb\n'])
-		t.throws(check('a.ini', text), {message: /^line \d is no section/});
+		t.throws(check('a.ini', text), {message: /^line \d is not a section/});
 	t.throws(check('a.ini', 'a = 1\n\nb\n'), {message: /^line 3 /});
 });
 
-test('tenant ranges: none, the same tenant, and an overlap with another one', async t => {
+test('tenant-ranges.mjs rejects invalid ranges and overlaps with other tenants', async t => {
 	const {paths, default: validate} = await load('tenant-ranges.mjs');
 	t.deepEqual(checkPatterns(paths), paths);
 	const root = mkdtempSync(join(tmpdir(), 'hekafs-tenants-'));
@@ -50,8 +50,8 @@ test('tenant ranges: none, the same tenant, and an overlap with another one', as
 		t.throws(check('new', text), {message: /overlaps with .* of tenant '(one|two)'/});
 	t.throws(check('new', '1000 1999\n'), {message: /'one'; to rename a tenant, move it out/});
 	for (const text of ['', '1000', '5 4\n', '0 4\n', '1 4294967295\n', '1 2 3\n', ' 1 2\n'])
-		t.throws(check('new', text), {message: /tenants\/new\/uid_range holds no range/});
+		t.throws(check('new', text), {message: /tenants\/new\/uid_range is not a valid range/});
 	writeFileSync(join(root, 'tenants', 'two', 'uid_range'), 'broken');
-	t.throws(check('new', '7000 7999\n'), {message: /tenants\/two\/uid_range holds no range/});
+	t.throws(check('new', '7000 7999\n'), {message: /tenants\/two\/uid_range is not a valid range/});
 	t.notThrows(check('two', '3000 3999\n'));
 });

@@ -5,7 +5,7 @@ argument_specs:
       hekafs_deb:
         type: path
         required: true
-        description: The Debian package, on the machine on which Ansible runs.
+        description: Path of the Debian package on the control node.
       hekafs_address:
         type: str
         description: The name or address by which the other nodes reach this host.
@@ -14,4 +14,4 @@ argument_specs:
         description: Settings for /etc/hekafs.conf; hekafsd(8) lists them.
       hekafs_healthy_within:
         type: int
-        description: Seconds after which a host that is not healthy ends the run.
+        description: Seconds to wait for a host to become healthy before the run fails.

@@ -1,5 +1,5 @@
-# Founded once, on the first config server, and only when no host of the inventory has a filesystem.
-- name: Ask the other hosts whether they have a filesystem
+# The filesystem is bootstrapped on the first config server, and only if no host of the inventory has one.
+- name: Read the status of the other hosts
   ansible.builtin.command: hfs_config status --json
   delegate_to: '{{ item }}'
   loop: '{{ groups.hekafs | difference([inventory_hostname]) }}'
@@ -7,45 +7,45 @@
   changed_when: false
   failed_when: hekafs_others.rc not in [0, 3, 4]
 
-- name: See who has one
+- name: Find the hosts that have a filesystem
   ansible.builtin.set_fact:
     hekafs_have_filesystem: '{{ hekafs_others.results | rejectattr(''stdout'', ''search'', ''"filesystemId": *null'') }}'
 
 # A host whose key was revoked still reports its filesystem, but cannot issue tokens.
-- name: See which of them are members
+- name: Find the members among them
   ansible.builtin.set_fact:
-    hekafs_holders: '{{ hekafs_have_filesystem | rejectattr(''stdout'', ''search'', ''"code": *"not-joined"'') | map(attribute=''item'') }}'
+    hekafs_member_hosts: '{{ hekafs_have_filesystem | rejectattr(''stdout'', ''search'', ''"code": *"not-joined"'') | map(attribute=''item'') }}'
 
 - name: Require a member to join through
   ansible.builtin.fail:
     msg: 'A filesystem exists, but no other host of the inventory is a member of its cluster. See hfs_config status on each host.'
-  when: not hekafs_holders and (hekafs_have_filesystem or hekafs_status.filesystemId is not none)
+  when: not hekafs_member_hosts and (hekafs_have_filesystem or hekafs_status.filesystemId is not none)
 
-- name: Refuse to found a second one
+- name: Refuse to bootstrap a second filesystem
   ansible.builtin.fail:
-    msg: 'No host has a filesystem yet; {{ groups.hekafs_servers[0] }} founds it, so begin there (without --limit).'
-  when: not hekafs_holders and inventory_hostname != groups.hekafs_servers[0]
+    msg: 'No host has a filesystem yet; {{ groups.hekafs_servers[0] }} must bootstrap it. Run the playbook without --limit.'
+  when: not hekafs_member_hosts and inventory_hostname != groups.hekafs_servers[0]
 
 - name: Make this host a peer of glusterd
   ansible.builtin.command: gluster peer probe {{ hekafs_address }}
-  delegate_to: '{{ hekafs_holders[0] }}'
+  delegate_to: '{{ hekafs_member_hosts[0] }}'
   register: hekafs_probe
   changed_when: "'already in peer list' not in hekafs_probe.stdout"
-  when: hekafs_holders
+  when: hekafs_member_hosts
 
-- name: Let it know that host by name
-  ansible.builtin.command: gluster peer probe {{ hostvars[hekafs_holders[0]].hekafs_address | default(hekafs_holders[0]) }}
+- name: Probe the member back, so that it is known by name
+  ansible.builtin.command: gluster peer probe {{ hostvars[hekafs_member_hosts[0]].hekafs_address | default(hekafs_member_hosts[0]) }}
   register: hekafs_probe
   changed_when: "'already in peer list' not in hekafs_probe.stdout"
-  when: hekafs_holders
+  when: hekafs_member_hosts
 
 - name: Join with a token
-  when: hekafs_holders
+  when: hekafs_member_hosts
   block:
     # no_log also hides errors, so a separate task reports them. Standard error never contains the token.
     - name: Create a token on a member
       ansible.builtin.command: hfs_config token --ttl 5m
-      delegate_to: '{{ hekafs_holders[0] }}'
+      delegate_to: '{{ hekafs_member_hosts[0] }}'
       register: hekafs_token
       changed_when: false
       failed_when: false
@@ -69,4 +69,4 @@
 
     # A host that joins again may have been retired in the meantime.
     - name: Read the status again
-      ansible.builtin.include_tasks: look.yml
+      ansible.builtin.include_tasks: status.yml

@@ -1,8 +1,8 @@
 - name: Install the package
   ansible.builtin.include_tasks: package.yml
 
-- name: Look at this node
-  ansible.builtin.include_tasks: look.yml
+- name: Read the status of this node
+  ansible.builtin.include_tasks: status.yml
 
 - name: Join the cluster
   ansible.builtin.include_tasks: join.yml
@@ -13,17 +13,17 @@
   when: inventory_hostname in groups.hekafs_servers and not hekafs_status.serving
   changed_when: true
 
-- name: Make the first files
+- name: Create the initial tree
   ansible.builtin.command: hfs_config init
-  when: hekafs_status.filesystemId is none and not hekafs_holders
+  when: hekafs_status.filesystemId is none and not hekafs_member_hosts
   changed_when: true
 
-- name: Leave the config servers
+- name: Retire as a config server
   ansible.builtin.command: hfs_config retire
   when: inventory_hostname not in groups.hekafs_servers and hekafs_status.serving
   changed_when: true
 
-# Exit code 0: this node has verified the server set, every server is up, and nothing waits for a heal.
+# Exit code 0: this node has verified the server set, every server is up, and no heals are pending.
 - name: Wait until this node is healthy
   ansible.builtin.command: hfs_config status
   register: hekafs_healthy

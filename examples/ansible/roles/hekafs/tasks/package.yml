@@ -5,7 +5,7 @@
     mode: '0644'
 
 # New machines have no package lists yet.
-- name: See whether apt knows GlusterFS
+- name: Check whether the package lists include GlusterFS
   ansible.builtin.command: apt-cache show glusterfs-server
   register: hekafs_lists
   changed_when: false
@@ -16,20 +16,20 @@
     update_cache: true
   when: hekafs_lists.rc != 0
 
-- name: Install it, with GlusterFS
+- name: Install the package and GlusterFS
   ansible.builtin.apt:
     deb: /var/cache/hekafs.deb
 
-- name: Set what hekafsd is told
+- name: Write the settings
   ansible.builtin.lineinfile:
     path: /etc/hekafs.conf
     regexp: '^{{ item.key }} *='
-    # YAML takes off and on for false and true.
+    # YAML parses off and on as booleans.
     line: "{{ item.key }} = {{ item.value | ternary('on', 'off') if item.value is boolean else item.value }}"
   loop: '{{ hekafs_settings | dict2items }}'
   register: hekafs_conf
 
-- name: Have hekafsd read it
+- name: Restart hekafsd to apply the settings
   ansible.builtin.systemd:
     name: hekafsd
     state: restarted
