@@ -1,6 +1,6 @@
 /**
- * The real heal code over simulated machines: each change of the set, its acting daemon killed or its machine powered off
- * before and after any of its calls. Within a minute of everything being up again there is one set, and nothing is lost.
+ * Runs each kind of server set change on simulated machines, and kills the coordinator or powers off its machine
+ * before and after each of its calls. Within a minute of restarting, there must be a single set and no lost data.
  */
 import test from 'ava';
 import {before, callsOf, type Change, CHANGES, dieAt} from '../support/crash-points.ts';
@@ -8,10 +8,10 @@ import {REST_LIMIT_MS, type SimulatedRun} from '../support/simulated-run.ts';
 
 const SEED = Number(process.env['HEKAFS_SEED'] ?? 20_260_101);
 
-/** Every so many calls: all of them are one command, `HEKAFS_CRASH_STRIDE=1 npm run test:scenario`. */
+/** Only every STRIDE-th call is a crash point. HEKAFS_CRASH_STRIDE=1 tests all of them. */
 const STRIDE = Number(process.env['HEKAFS_CRASH_STRIDE'] ?? 10);
 
-/** A dead server that is still in the set is nothing that the cluster gets over by itself: the operator tries again. */
+/** Waits for recovery. A dead server does not leave the set automatically, so the operator repeats its retirement. */
 const endOf = async (run: SimulatedRun, change: Change): Promise<void> => {
 	const dead = change.dead ?? [];
 	if (dead.length > 0) {
@@ -22,7 +22,7 @@ const endOf = async (run: SimulatedRun, change: Change): Promise<void> => {
 };
 
 for (const [c, change] of CHANGES.entries()) {
-	test(`${change.title}: cut off anywhere, it is completed or undone`, async t => {
+	test(`${change.title}: is completed or rolled back after a crash at any point`, async t => {
 		const calls = await callsOf(change, SEED);
 		t.true(calls > 5, `${calls} calls`);
 		for (let index = c % STRIDE; index <= calls; index += STRIDE) {
@@ -47,7 +47,7 @@ for (const [c, change] of CHANGES.entries()) {
 	});
 }
 
-test('a founding that was cut off before its record is undone without waiting for one', async t => {
+test('rolls back a bootstrap that crashed before writing the set record, without waiting for it', async t => {
 	const run = await before(CHANGES[0]!, SEED);
 	const {cluster} = run;
 	const {machine} = cluster.daemon(1);
@@ -56,7 +56,7 @@ test('a founding that was cut off before its record is undone without waiting fo
 	t.is(machine.state?.founding, true);
 	cluster.dies = () => undefined;
 	cluster.startDaemon(machine);
-	// Simulated time. A mount that may still get its record is waited for 25 s.
+	// In simulated time. If the record could still appear, the node would wait 25 s.
 	await run.pass(10_000);
 	t.is(machine.state, undefined);
 });

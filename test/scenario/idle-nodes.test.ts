@@ -1,4 +1,4 @@
-/** The real heal code: in a large cluster idle nodes follow a change of the server set one after the other (docs/adr/0082). */
+/** Simulation: in a large cluster, idle nodes switch to a new server set one after another (ADR-0082). */
 import test from 'ava';
 import {type Daemon} from '../support/simulated-daemon.ts';
 import {SimulatedRun} from '../support/simulated-run.ts';
@@ -6,7 +6,7 @@ import {EPOCH} from '../support/founded-cluster.ts';
 import {setOf} from '../support/sets.ts';
 
 const RETIRE = {kind: 'retire', node: 3, subject: 3} as const;
-/** The simulation has nobody use the nodes with even numbers; 2 is a config server. */
+/** In the simulation, even-numbered nodes have no users. Node 2 is a config server, so it is never idle. */
 const IDLE = [4, 6, 8, 10];
 
 const calm = async (nodes = 10): Promise<SimulatedRun> => {
@@ -24,7 +24,7 @@ const behind = ({cluster}: SimulatedRun): readonly number[] =>
 
 const use = ({node}: Daemon): void => void Object.assign(node.ports.overlay, {idleForMs: () => 0});
 
-test('idle nodes wait behind a closed gate, start no threads, and then follow one at a time', async t => {
+test('idle nodes wait behind a closed gate, start no threads, and then switch one at a time', async t => {
 	const run = await calm();
 	const idle = IDLE.map(number => run.cluster.daemon(number));
 	let threads = 0;
@@ -57,11 +57,11 @@ test('idle nodes wait behind a closed gate, start no threads, and then follow on
 		idle.map(({loop}) => loop.decision.health),
 		idle.map(() => 'healthy'),
 	);
-	t.is(counts, 0, 'the servers have counted the heals');
+	t.is(counts, 0, 'only the servers count heals');
 	await run.rest();
 });
 
-test('while the servers heal, a late node is not healthy, and counts only when it is used', async t => {
+test('a deferred node is degraded while the servers heal, and counts heals only once it is used', async t => {
 	const run = await calm();
 	for (const number of [1, 2, 10])
 		run.cluster.daemon(number).node.ports.bricks.countHeals = async set =>
@@ -78,7 +78,7 @@ test('while the servers heal, a late node is not healthy, and counts only when i
 	t.is(late.loop.heals?.pending, 7);
 });
 
-test('an idle node follows at once when it is used or watched, or a command is run on it', async t => {
+test('an idle node switches immediately when it is used, monitored or sent a command', async t => {
 	const run = await calm();
 	void run.begin(RETIRE);
 	await run.pass(20_000, () => hasFollowed(run.cluster.daemon(1)));
@@ -91,10 +91,10 @@ test('an idle node follows at once when it is used or watched, or a command is r
 	t.deepEqual(behind(run), [4]);
 });
 
-test('a node that is used in the midst of the change follows when a server has the new set, though nobody tells it', async t => {
+test('a node that is used during the change switches as soon as a server has the new set, without a notification', async t => {
 	const run = await calm();
 	const used = run.cluster.daemon(10);
-	// The change does not end, so it is reported all the time.
+	// The change never finishes, so it stays in the status reports.
 	run.cluster.fateOf = (_from, _to, {kind}) => (kind === 'adopt' ? {delayMs: 30_000} : 'delivered');
 	void run.begin(RETIRE);
 	await run.pass(10_000, () => used.node.switching.isDeferred);
@@ -103,7 +103,7 @@ test('a node that is used in the midst of the change follows when a server has t
 	t.true(hasFollowed(used));
 });
 
-test('however long a node has deferred, its first user waits for the mount as long as anybody', async t => {
+test('the first user of a deferred node gets the full write wait, however long the node has deferred', async t => {
 	const run = await calm();
 	const {node, gate} = run.cluster.daemon(10);
 	const {clock} = run.cluster;
@@ -115,14 +115,14 @@ test('however long a node has deferred, its first user waits for the mount as lo
 	run.cluster.fateOf = (_from, to) => (to === node.self ? 'lost' : 'delivered');
 	await run.require(RETIRE);
 	await run.pass(40_000);
-	t.true(clock.now() - anewMs <= 500, 'a write would be refused at once');
+	t.true(clock.now() - anewMs <= 500, 'a write would be refused immediately');
 	use(run.cluster.daemon(10));
 	await run.pass(1000);
 	t.deepEqual(behind(run), []);
-	t.is(copies, 0, 'the copy lacks what was written since the change');
+	t.is(copies, 0, 'the mirror lacks the writes made since the change');
 });
 
-test('nodes with locks, watchers or hooks follow with the first, and so do all of a cluster of eight', async t => {
+test('nodes with locks, watchers or hooks never defer, nor does any node of a cluster of eight', async t => {
 	const run = await calm();
 	Object.assign(run.cluster.daemon(4).node.ports.overlay, {hasLocks: () => true});
 	Object.assign(run.cluster.daemon(6).node.ports, {isListening: () => true});
@@ -133,7 +133,7 @@ test('nodes with locks, watchers or hooks follow with the first, and so do all o
 	t.deepEqual(behind(small), []);
 });
 
-test('a node that defers keeps no other from being healthy', async t => {
+test('a deferring node does not keep other nodes from becoming healthy', async t => {
 	const run = await calm();
 	const {node, peers} = run.cluster.daemon(10);
 	void run.begin(RETIRE);
@@ -143,7 +143,7 @@ test('a node that defers keeps no other from being healthy', async t => {
 });
 
 for (const step of ['closeGate', 'startBricks', 'decide', 'writeRecord', 'adopt'])
-	test(`all come to rest when the acting node is killed at ${step}`, async t => {
+	test(`the cluster converges if the coordinator is killed at ${step}`, async t => {
 		const run = await calm();
 		let deferring = 0;
 		run.cluster.onLog = (daemon, text) => {

@@ -1,9 +1,9 @@
-/** The real heal code: where reads go at the moment at which a node loses its quorum. */
+/** Simulation: where reads go at the moment a node loses quorum. */
 import test from 'ava';
 import {type GateState} from '../../src/membership/gate.ts';
 import {SimulatedCluster} from '../support/simulated-cluster.ts';
 
-test('the copy begins to serve while reads wait: after the gate has closed, and before it refuses', async t => {
+test('switches reads to the mirror while the gate is switching, before it refuses', async t => {
 	const cluster = new SimulatedCluster({nodes: 3, seed: 1, servers: [1, 2, 3]});
 	await cluster.clock.advance(20_000);
 	const {node, gate} = cluster.daemon(1);

@@ -1,9 +1,9 @@
-/** The real heal code: what was said of a mount is taken back once the mount is right by itself. */
+/** Simulation: a mount problem is cleared when the mount recovers on its own. */
 import test from 'ava';
 import {reasonFor} from '../../src/membership/reasons.ts';
 import {SimulatedCluster} from '../support/simulated-cluster.ts';
 
-test('a mount that could not be replaced, and then answers again, is no problem any more', async t => {
+test('clears a mount failure once the old mount responds again', async t => {
 	const cluster = new SimulatedCluster({nodes: 3, seed: 1, servers: [1, 2, 3]});
 	await cluster.clock.advance(20_000);
 	const {loop, node} = cluster.daemon(1);

@@ -1,4 +1,4 @@
-/** The real heal code: what a server's brick goes through while its hekafsd takes part in a change, and the loop turns as ever. */
+/** Simulation: a server's brick during a change, while the control loop keeps running. */
 import test from 'ava';
 import {prepare, startBrick} from '../../src/heal/local-brick.ts';
 import {type SetChange} from '../../src/membership/change.ts';
@@ -17,14 +17,14 @@ const JOIN: SetChange = {
 	forced: false,
 };
 
-/** Nodes 1 and 2 serve, and all is well. */
+/** Creates a healthy cluster in which nodes 1 and 2 are config servers. */
 const serving = async (): Promise<SimulatedCluster> => {
 	const cluster = new SimulatedCluster({nodes: 3, seed: 1, servers: [1, 2]});
 	await cluster.clock.advance(20_000);
 	return cluster;
 };
 
-test('a brick forgets the joining server before anybody can start it again', async t => {
+test("clears a brick's blame for the joining server before the brick can be restarted", async t => {
 	const cluster = await serving();
 	const daemon = cluster.daemon(1);
 	const calls: string[] = [];
@@ -40,7 +40,7 @@ test('a brick forgets the joining server before anybody can start it again', asy
 	);
 });
 
-test('a brick has died in a change only if it is missing at two turns in a row', async t => {
+test('restarts a brick during a change only if it is missing on two consecutive ticks', async t => {
 	const cluster = await serving();
 	const {clock, machines} = cluster;
 	const {node, loop} = cluster.daemon(1);

@@ -1,4 +1,4 @@
-/** The real heal code: a server that leaves and joins again for a new brick, and commands whose program ends early. */
+/** Simulation: rebuilding a brick by retiring and rejoining its server, and clients that disconnect early. */
 import test from 'ava';
 import {dieAt} from '../support/crash-points.ts';
 import {SimulatedRun} from '../support/simulated-run.ts';
@@ -11,7 +11,7 @@ const serving = async (...servers: readonly number[]): Promise<SimulatedRun> => 
 
 const SILENT = {wait: false, progress: () => undefined};
 
-/** How a request ends. */
+/** Runs the simulation until a request finishes. @returns `done` or the error message. */
 const endOf = async (run: SimulatedRun, request: Promise<string>): Promise<string> => {
 	let end: string | undefined;
 	request.then(
@@ -19,13 +19,13 @@ const endOf = async (run: SimulatedRun, request: Promise<string>): Promise<strin
 		(error: unknown) => (end = error instanceof Error ? error.message : 'rejected'),
 	);
 	await run.pass(200_000, () => end !== undefined);
-	return end ?? 'it has not ended';
+	return end ?? 'timed out';
 };
 
 const nextOf = async (run: SimulatedRun, number: number): Promise<string> =>
 	(await run.cluster.daemon(number).loop.plannedCorrection()).kind;
 
-test('a server that has left for a new brick joins again, though it failed at first and hekafsd was restarted', async t => {
+test('a rebuilding server rejoins after a failed attempt and a restart', async t => {
 	const run = await serving(1, 2, 3);
 	const {cluster} = run;
 	cluster.fateOf = (_from, _to, request) =>
@@ -49,10 +49,10 @@ test('a server that has left for a new brick joins again, though it failed at fi
 
 	await run.require({kind: 'retire', node: 3, subject: 3});
 	await run.rest();
-	t.is(await nextOf(run, 3), 'none', 'it was retired for good');
+	t.is(await nextOf(run, 3), 'none', 'the server was retired permanently');
 });
 
-test('a server whose hekafsd dies anywhere on the way is never left out', async t => {
+test('a rebuilding server always rejoins, wherever its hekafsd crashes', async t => {
 	const ends = new Set<string>();
 	for (let call = 4; call < 70; call += 10) {
 		const run = await serving(1, 2, 3);
@@ -70,7 +70,7 @@ test('a server whose hekafsd dies anywhere on the way is never left out', async 
 	t.deepEqual([...ends].toSorted(), ['none', 'rebuild-brick']);
 });
 
-test('a server that has left for a new brick stays out when it is retired then', async t => {
+test('retiring a rebuilding server cancels its rejoin', async t => {
 	const run = await serving(1, 2, 3);
 	const {cluster} = run;
 	cluster.fateOf = (_from, _to, request) =>
@@ -83,7 +83,7 @@ test('a server that has left for a new brick stays out when it is retired then',
 	t.is(await nextOf(run, 3), 'none');
 });
 
-test('two who ask for a new brick at the same time get one', async t => {
+test('two concurrent rebuild requests create one new brick', async t => {
 	const run = await serving(1, 2, 3);
 	const {changes, node} = run.cluster.daemon(3);
 	const {epoch} = node.state!.set;
@@ -98,7 +98,7 @@ test('two who ask for a new brick at the same time get one', async t => {
 	t.is(node.state!.set.epoch - epoch, 2);
 });
 
-test('the program that asked for a new brick may end once the server has left', async t => {
+test('a rebuild continues if the client disconnects after the server has left', async t => {
 	const run = await serving(1, 2, 3);
 	const {changes} = run.cluster.daemon(2);
 	const asker = new AbortController();
@@ -111,7 +111,7 @@ test('the program that asked for a new brick may end once the server has left', 
 	t.deepEqual(run.servers(), [1, 3, 2]);
 });
 
-test('a change that waits does not begin any more when the program that asked for it has ended', async t => {
+test('a queued change is cancelled if its client disconnects', async t => {
 	const run = await serving(1, 2);
 	const {changes, node} = run.cluster.daemon(3);
 	const asker = new AbortController();

@@ -1,4 +1,4 @@
-/** The real control loop: a node tries a reported set whose servers never answer, while its mount in use works. */
+/** Simulation: a node tries a reported set whose servers never respond, while its current mount works. */
 import test from 'ava';
 import {SimulatedCluster} from '../support/simulated-cluster.ts';
 import {setOf} from '../support/sets.ts';

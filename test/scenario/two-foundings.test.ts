@@ -1,8 +1,8 @@
-/** The real heal code: nodes that found a filesystem at the same moment. */
+/** Simulation: two nodes bootstrap a filesystem at the same time. */
 import test from 'ava';
 import {SimulatedRun} from '../support/simulated-run.ts';
 
-test('one founds, the other one joins it, however often they were in each other’s way', async t => {
+test('one of two racing nodes bootstraps and the other joins it', async t => {
 	for (let seed = 1; seed <= 10; seed++) {
 		const run = new SimulatedRun({nodes: 2, seed});
 		await run.pass(5000);

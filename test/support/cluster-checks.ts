@@ -1,4 +1,4 @@
-/** What must hold in a simulated cluster at every moment (P1, P3), of every write (P2), and when all is well again. */
+/** Invariants of a simulated cluster: P1 and P3, which must always hold, and the conditions for convergence. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type MarkerRead, parseMarker, parseSetRecord, type RecordRead} from '../../src/membership/marker.ts';
 import {hasServer, sameSet, type ServerSet, setIdOf} from '../../src/membership/server-set.ts';
@@ -7,6 +7,7 @@ import {NotConnected, type ReplicaClient} from './memory-bricks.ts';
 import {type Daemon} from './simulated-daemon.ts';
 import {type SimulatedCluster} from './simulated-cluster.ts';
 
+/** A violated invariant. */
 export class Violation extends Error {}
 
 const RECORD = '.hekafs/set';
@@ -34,7 +35,7 @@ const textOf = (client: ReplicaClient, path: string): string | undefined => {
 	return entry?.kind === 'file' ? entry.data : undefined;
 };
 
-/** What is wrong with the set that a mount shows; undefined when it agrees, or shows nothing. */
+/** Returns why the mounted set disagrees with the record and markers; undefined if they agree or cannot be read. */
 const disagreement = (client: ReplicaClient, set: ServerSet): string | undefined => {
 	try {
 		const verdict = judge({
@@ -53,14 +54,14 @@ const disagreement = (client: ReplicaClient, set: ServerSet): string | undefined
 	}
 };
 
-/** Daemons through whose gate and mount a write would be admitted now. */
+/** Returns the daemons that would currently accept a write. */
 export const admitting = (cluster: SimulatedCluster): readonly Daemon[] =>
 	[...cluster.daemons.values()].filter(
 		({alive, gate, overlay}) =>
 			alive && gate.state === 'open' && overlay?.ended === false && overlay.client.hasQuorum(),
 	);
 
-/** P1 and P3, now. Throws a Violation. */
+/** Checks P1 and P3 for the current state. @throws InvariantViolation */
 export const checkNow = (cluster: SimulatedCluster): void => {
 	const writable = new Map<string, Daemon>();
 	for (const daemon of admitting(cluster)) {
@@ -85,7 +86,11 @@ const numbersOf = (uuids: Iterable<NodeUuid>): string =>
 		.toSorted()
 		.join(' ');
 
-/** Why the cluster is not at rest yet; undefined when it is: one set on all nodes, open gates, identical bricks. */
+/**
+ * Checks for convergence: one set on all nodes, open gates and identical bricks.
+ * @param lostNodes Numbers of permanently lost nodes, which are ignored.
+ * @returns The first unmet condition; undefined if the cluster has converged.
+ */
 export const unrest = (
 	cluster: SimulatedCluster,
 	goneForGood: readonly number[] = [],
@@ -103,17 +108,17 @@ export const unrest = (
 	const {set} = first;
 	for (const {machine, node, gate, overlay} of daemons) {
 		const who = `node ${machine.number}`;
-		if (overlay === undefined || !sameSet(overlay.set, set)) return `${who} has another set mounted`;
+		if (overlay === undefined || !sameSet(overlay.set, set)) return `${who} has a different set mounted`;
 		if (gate.state !== 'open') return `the gate of ${who} is ${gate.state}`;
 		const state = machine.state;
 		if (state === undefined || !sameSet(state.set, set) || state.pending !== null)
-			return `${who} remembers another set`;
+			return `${who} has a different set in its state file`;
 		if (node.problems.size > 0) return `${who}: ${[...node.problems.values()].map(r => r.text).join('; ')}`;
 		const serves = hasServer(set, machine.uuid);
 		if (serves !== (state.brick !== null)) return `${who} ${serves ? 'has no brick' : 'still has a brick'}`;
 		if (serves !== (machine.brick !== undefined)) return `${who}: its brick ${serves ? 'is down' : 'runs'}`;
 		if (serves && machine.brick!.disk !== machine.directories.get(state.brick!.directory))
-			return `${who} serves another directory than it remembers`;
+			return `${who} serves a different directory than its state file names`;
 	}
 	const wrong = disagreement(first.client, set);
 	if (wrong !== undefined) return wrong;

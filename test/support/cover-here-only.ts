@@ -1,2 +1,5 @@
-/** For ava's `require`: coverage is of what the tests call; the programs that they start need not write theirs, which takes longer than they do. */
+/**
+ * Loaded through ava's `require`. Disables coverage in subprocesses of tests, where writing it takes longer than the
+ * subprocess itself.
+ */
 delete process.env['NODE_V8_COVERAGE'];

@@ -1,4 +1,4 @@
-/** The changes of the set that are cut off at every place, and how a run of one of them is cut off. */
+/** The server set changes that the crash scenarios cover, and helpers that inject a crash at a given call. */
 import {type Daemon} from './simulated-daemon.ts';
 import {type Request, SimulatedRun} from './simulated-run.ts';
 import {type Defects} from './simulated-machine.ts';
@@ -8,7 +8,7 @@ export interface Change {
 	readonly nodes: number;
 	readonly servers: readonly number[];
 	readonly request: Request;
-	/** Machines that are off before, for good. */
+	/** Nodes that are permanently powered off before the change. */
 	readonly dead?: readonly number[];
 }
 
@@ -25,7 +25,7 @@ const retire = (servers: readonly number[], subject: number): Change => ({
 	request: {kind: 'retire', node: subject, subject},
 });
 const retireDead = (servers: readonly number[], subject: number, node: number, force = false): Change => ({
-	title: `node ${node} retires the dead ${subject} of {${servers.join()}}`,
+	title: `node ${node} retires dead node ${subject} of {${servers.join()}}`,
 	nodes: Math.max(3, node, ...servers),
 	servers,
 	request: {kind: 'retire', node, subject, force},
@@ -33,7 +33,7 @@ const retireDead = (servers: readonly number[], subject: number, node: number, f
 });
 
 export const CHANGES: readonly Change[] = [
-	{title: 'node 1 founds', nodes: 2, servers: [], request: {kind: 'serve', node: 1}},
+	{title: 'node 1 bootstraps', nodes: 2, servers: [], request: {kind: 'serve', node: 1}},
 	join([1], 2),
 	join([2], 1),
 	join([1, 2], 3),
@@ -50,7 +50,7 @@ export const CHANGES: readonly Change[] = [
 	retireDead([1, 2], 1, 2, true),
 ];
 
-/** A cluster in the state before the change, all well but for who is dead. */
+/** Creates a cluster in the state before the change: healthy, except for the dead nodes. */
 export const before = async (change: Change, seed: number, defects: Defects = {}): Promise<SimulatedRun> => {
 	const run = new SimulatedRun({nodes: change.nodes, servers: change.servers, seed, defects});
 	if (change.servers.length > 0) await run.rest();
@@ -60,7 +60,7 @@ export const before = async (change: Change, seed: number, defects: Defects = {}
 	return run;
 };
 
-/** How many calls the acting daemon makes while it carries the change out. */
+/** Counts the calls that the coordinator makes during the change. */
 export const callsOf = async (change: Change, seed: number): Promise<number> => {
 	const run = await before(change, seed);
 	const acting = run.cluster.daemon(change.request.node);
@@ -73,7 +73,7 @@ export const callsOf = async (change: Change, seed: number): Promise<number> => 
 	return calls;
 };
 
-/** Lets the acting daemon die at its call number `index`, counted from the beginning of the change. */
+/** Crashes the coordinator at its call number `index`, counted from now. */
 export const dieAt = (
 	run: SimulatedRun,
 	acting: Daemon,

@@ -1,13 +1,13 @@
-/** Open descriptors of a test's own process, to see that none stays. */
+/** Counts the test process's open descriptors, to detect leaks. */
 import {readdirSync, readlinkSync} from 'node:fs';
 
-/** How many descriptors of this process lead to a path that begins so. Of the others Node may open and close some at any time. */
+/** Counts the descriptors whose path starts with the prefix. Node may open and close other descriptors at any time. */
 export const descriptorsTo = (prefix: string): number =>
 	readdirSync('/proc/self/fd').filter(fd => {
 		try {
 			return readlinkSync(`/proc/self/fd/${fd}`).startsWith(prefix);
 		} catch {
-			// It was closed meanwhile, as the one that listed them.
+			// Already closed, like the descriptor used for this listing.
 			return false;
 		}
 	}).length;

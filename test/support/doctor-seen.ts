@@ -1,4 +1,4 @@
-/** Observations of the doctor on a healthy node of three, to be changed by tests. */
+/** The doctor's observations of a healthy three-node cluster, for tests to modify. */
 import {diagnose} from '../../src/doctor/diagnose.ts';
 import {type Finding} from '../../src/doctor/finding.ts';
 import {type MemberSeen, type Observations, type Seen} from '../../src/doctor/observations.ts';
@@ -7,7 +7,9 @@ import {type ReachAnswer} from '../../src/membership/reach.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {NODE_A, NODE_B, NODE_C, REPORT} from './http-node.ts';
 
+/** Wraps a successful observation. */
 export const seen = <T>(value: T): Seen<T> => ({kind: 'seen', value});
+/** Builds a failed observation. */
 export const unseen = (problem: string): {readonly kind: 'unseen'; readonly problem: string} => ({
 	kind: 'unseen',
 	problem,
@@ -27,11 +29,12 @@ export const REACH: ReachAnswer = {
 	],
 };
 
+/** Builds a status report. Passing reasons makes its health `refusing`. */
 export const reportOf = (changes: Partial<StatusReport>, ...reasons: readonly Reason[]): StatusReport => ({
 	...REPORT,
 	...(reasons.length === 0 ? {} : {health: 'refusing'}),
 	reasons,
-	// Of whichever node it is: all know each other.
+	// All nodes are listed, because the report may stand for any of them.
 	members: [{uuid: NODE_A, addresses: ['alpha'], connected: true}, ...REPORT.members],
 	...changes,
 });
@@ -108,21 +111,21 @@ export const HEALTHY: Observations = {
 };
 export const DISK = disk;
 
-/** What the doctor finds when the healthy node differs in this. */
+/** Returns the codes of the findings for HEALTHY with these changes. */
 export const codes = (changes: Partial<Observations>): string[] =>
 	diagnose({...HEALTHY, ...changes}).findings.map(({code}) => code);
-/** The finding, which has to be the only one. */
+/** Returns the finding for HEALTHY with these changes. @throws Unless there is exactly one. */
 export const only = (changes: Partial<Observations>): Finding => {
 	const {findings} = diagnose({...HEALTHY, ...changes});
 	if (findings.length !== 1) throw new Error(JSON.stringify(findings, null, 1));
 	return findings[0]!;
 };
-/** A report of this node with these reasons. */
+/** Builds the observation of a local report with these reasons. */
 export const saying = (...reasons: readonly Reason[]): Partial<Observations> => ({
 	report: seen(reportOf({}, ...reasons)),
 });
 
-/** A port at which something else came of a connection. */
+/** Builds the result of a failed connection to a port. */
 export const at = (result: 'silent' | 'refused' | 'failed' | 'unresolved', port: number) => ({
 	port,
 	result,

@@ -1,4 +1,4 @@
-/** A clock that stands still until a test lets time pass, and a generator of numbers that a seed determines. */
+/** A manually advanced clock and a seeded random number generator. */
 import {type Clock} from '../../src/heal/ports.ts';
 
 interface Timer {
@@ -11,12 +11,13 @@ interface Timer {
 const isBefore = (a: Timer, b: Timer): boolean =>
 	a.atMs < b.atMs || (a.atMs === b.atMs && a.sequence < b.sequence);
 
-/** Lets everything that waits for nothing but promises come to rest. */
+/** Lets all pending promise callbacks run. */
 const rest = async (): Promise<void> =>
 	new Promise(resolve => {
 		setImmediate(resolve);
 	});
 
+/** A clock that only moves when a test advances it. */
 export class FakeClock implements Clock {
 	#nowMs = 1000;
 	#sequence = 0;
@@ -41,8 +42,8 @@ export class FakeClock implements Clock {
 	readonly afterAbout = this.after;
 
 	/**
-	 * Lets `ms` pass: timers go off in order, each with all that follows from it.
-	 * @param afterEach called when everything has come to rest after each of them; `true` ends it early
+	 * Advances the clock by `ms`, firing timers in order and running promise callbacks after each.
+	 * @param afterEach Called after each timer. Returning true stops the clock at that timer.
 	 */
 	async advance(ms: number, afterEach: () => boolean = () => false): Promise<void> {
 		const untilMs = this.#nowMs + ms;
@@ -60,21 +61,23 @@ export class FakeClock implements Clock {
 		this.#nowMs = untilMs;
 	}
 
-	/** Lets time pass until `done`. Throws after `limitMs`. */
+	/** Advances the clock until `done` returns true. @throws After `limitMs` of simulated time. */
 	async until(done: () => boolean, limitMs: number, what: string): Promise<void> {
 		await this.advance(0);
 		if (!done()) await this.advance(limitMs, done);
 		if (!done()) throw new Error(`${what}: not within ${limitMs} ms`);
 	}
 
-	/** Lets time pass until a promise is settled; its rejection is the caller's. */
+	/**
+	 * Advances the clock until the promise settles, and returns its result. @throws After `limitMs` of simulated time.
+	 */
 	async settled<T>(promise: Promise<T>, limitMs: number): Promise<T> {
 		let settled = false;
 		const note = (): void => {
 			settled = true;
 		};
 		promise.then(note, note);
-		await this.until(() => settled, limitMs, 'a promise is not settled');
+		await this.until(() => settled, limitMs, 'the promise did not settle');
 		return promise;
 	}
 
@@ -108,7 +111,7 @@ export class FakeClock implements Clock {
 	}
 }
 
-/** Numbers that look random and are the same for the same seed (mulberry32). */
+/** A deterministic random number generator (mulberry32). */
 export class SeededRandom {
 	#state: number;
 
@@ -116,7 +119,7 @@ export class SeededRandom {
 		this.#state = seed >>> 0;
 	}
 
-	/** In [0, 1). */
+	/** Returns a number in [0, 1). */
 	next(): number {
 		this.#state = (this.#state + 0x6d2b79f5) >>> 0;
 		let t = this.#state;
@@ -125,7 +128,7 @@ export class SeededRandom {
 		return ((t ^ (t >>> 14)) >>> 0) / 2 ** 32;
 	}
 
-	/** A whole number from 0 to `below` - 1. */
+	/** Returns an integer from 0 to `limit` - 1. */
 	below(limit: number): number {
 		return Math.floor(this.next() * limit);
 	}

@@ -1,4 +1,4 @@
-/** What founding and joins leave on the disks of machines, without going through them again in each test. */
+/** Creates the on-disk state of a bootstrapped cluster, so that tests can skip bootstrap and joins. */
 import {type Epoch} from '../../src/membership/ids.ts';
 import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
 import {formatNodeState} from '../../src/membership/node-state.ts';
@@ -7,7 +7,7 @@ import {BrickDisk} from './memory-bricks.ts';
 import {markerOf, recordOf} from './sets.ts';
 import {type Machine} from './simulated-machine.ts';
 
-/** Puts the bricks of a set, equal and healed, and the state files of all nodes in place. */
+/** Writes identical, healed bricks for the servers of a set, and state files for all nodes. */
 export const layOut = (machines: readonly Machine[], set: ServerSet): void => {
 	for (const machine of machines) {
 		const serves = set.servers.some(server => server.uuid === machine.uuid);
@@ -38,4 +38,5 @@ export const layOut = (machines: readonly Machine[], set: ServerSet): void => {
 	}
 };
 
+/** The epoch of the initial set in simulations. */
 export const EPOCH = 5 as Epoch;

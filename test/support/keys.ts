@@ -9,6 +9,7 @@ import {EMPTY_KEYRING, type Keyring} from '../../src/membership/keyring.ts';
 
 export const NOW = new Date('2026-01-02T03:04:05.000Z');
 
+/** Generates a node key with openssl. */
 export const newKey = async (): Promise<NodeKey> => {
 	const directory = await mkdtemp(join(tmpdir(), 'hekafs-key-'));
 	try {
@@ -18,15 +19,15 @@ export const newKey = async (): Promise<NodeKey> => {
 	}
 };
 
-/** The keyring with `key` added for `node`. */
+/** Returns the keyring with `key` added for `node`. */
 export const withKey = (keyring: Keyring, node: NodeUuid, key: NodeKey, signer: NodeKey): Keyring =>
 	keyring.add({node, name: `n${node.slice(7, 8)}`, certificate: key.certificate}, signer, NOW);
 
-/** A keyring that the first node created, and to which it added the others. */
+/** Builds a keyring that the first node created and added the others to. */
 export const keyringOf = (...members: ReadonlyArray<readonly [NodeUuid, NodeKey]>): Keyring =>
 	members.reduce((keyring, [node, key]) => withKey(keyring, node, key, members[0]![1]), EMPTY_KEYRING);
 
-/** Credentials that live in memory only. */
+/** Creates in-memory credentials. */
 export const credentialsOf = (key: NodeKey, keyring = EMPTY_KEYRING): Credentials & {keyring: Keyring} => ({
 	key,
 	keyring,
@@ -35,7 +36,10 @@ export const credentialsOf = (key: NodeKey, keyring = EMPTY_KEYRING): Credential
 	},
 });
 
-/** One key for every brick and client on this machine, for tests and benchmarks that run GlusterFS without hekafsd. */
+/**
+ * Writes one key for all bricks and clients on this machine, for tests and benchmarks that run GlusterFS without
+ * hekafsd.
+ */
 export const sharedKeyIn = async (directory: string): Promise<TlsFiles> => {
 	const file = join(directory, 'node.pem');
 	await writeFile(file, (await newKey()).pem, {mode: 0o600});

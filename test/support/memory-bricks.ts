@@ -1,6 +1,6 @@
 /**
- * Bricks in memory, and the client that replicates over them by the rules that GlusterFS follows (docs/GLUSTER.md): the name
- * asked for, quorum with its tie-breaker, blame for who missed a write, no blame for who is not in the set.
+ * In-memory bricks and a client that replicates as GlusterFS does (docs/GLUSTER.md): it matches the export name,
+ * applies quorum with a tie-breaker, and blames only servers of the set that missed a write.
  */
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
@@ -10,12 +10,12 @@ export type Entry =
 	| {readonly kind: 'file'; readonly data: string}
 	| {readonly kind: 'symlink'; readonly target: string};
 
-/** A brick directory: what survives every crash. */
+/** A brick directory, which survives every crash. */
 export class BrickDisk {
 	readonly entries = new Map<string, Entry>();
-	/** Who missed what, as this brick knows it: `trusted.afr.cfs-<uuid>` with its index. */
+	/** The paths that each server has missed, according to this brick: `trusted.afr.cfs-<uuid>` and its index. */
 	readonly blame = new Map<NodeUuid, Set<string>>();
-	/** By leaving server: `blame` as src/gluster/saved-index.ts keeps it. */
+	/** The blame saved for each retiring server, as in src/gluster/saved-index.ts. */
 	readonly saved = new Map<NodeUuid, readonly string[]>();
 
 	blames(server: NodeUuid, path: string): boolean {
@@ -36,29 +36,29 @@ export class BrickDisk {
 
 /** A running glusterfsd. */
 export interface BrickProcess {
-	/** What it exports. */
+	/** The export name. */
 	readonly name: string;
 	readonly directory: string;
 	readonly disk: BrickDisk;
 	readonly startedAtMs: number;
-	/** Path to the mount that holds the lock: lost with the process. */
+	/** Maps a path to the mount that holds its lock. Locks are lost with the process. */
 	readonly locks: Map<string, object>;
 }
 
 export interface ReplicaOptions {
 	readonly set: ServerSet;
-	/** The name that the client asks bricks for. */
+	/** The export name that the client requests. */
 	readonly name: string;
-	/** The server on whose machine the client is, whose brick it reads first. */
+	/** The client's own node, whose brick is preferred for reads. */
 	readonly local: NodeUuid;
-	/** The brick of a server, when it runs and can be reached from here. */
+	/** Returns a server's brick if it is running and reachable. */
 	readonly brickOf: (server: NodeUuid) => BrickProcess | undefined;
 	readonly now: () => number;
 	/** False only for a planted bug. */
 	readonly needsQuorum: boolean;
 }
 
-/** An existing client takes this long until it is connected to a brick that was started again. */
+/** Time that an existing client needs to reconnect to a restarted brick. */
 const RECONNECT_MS = 800;
 
 export class NotConnected extends Error {
@@ -70,6 +70,7 @@ export interface Live {
 	readonly brick: BrickProcess;
 }
 
+/** A model of the AFR client. Operations throw NotConnected without quorum or in split brain. */
 export class ReplicaClient {
 	readonly #o: ReplicaOptions;
 	readonly #sinceMs: number;
@@ -79,7 +80,7 @@ export class ReplicaClient {
 		this.#sinceMs = options.now();
 	}
 
-	/** The bricks that it is connected to, in the order of the set. */
+	/** Returns the connected bricks, in the order of the set. */
 	live(): readonly Live[] {
 		const {set, name, brickOf, now} = this.#o;
 		return set.servers.flatMap(({uuid}) => {
@@ -90,7 +91,7 @@ export class ReplicaClient {
 		});
 	}
 
-	/** AFR `quorum-type auto`: more than half, or half with the first. */
+	/** AFR's `quorum-type auto`: more than half of the bricks, or exactly half including the first. */
 	hasQuorum(): boolean {
 		const {set, needsQuorum} = this.#o;
 		const live = this.live();
@@ -106,7 +107,7 @@ export class ReplicaClient {
 		return this.#source(path, this.#quorum()).brick.disk.entries.get(path);
 	}
 
-	/** Undefined when there is no such directory. */
+	/** Lists a directory; undefined if it does not exist. */
 	list(directory: string): readonly string[] | undefined {
 		const live = this.#quorum();
 		if (directory !== '' && this.read(directory)?.kind !== 'dir') return undefined;
@@ -121,7 +122,7 @@ export class ReplicaClient {
 		return [...names];
 	}
 
-	/** Every path below a directory that any brick has. */
+	/** Returns every path below a directory that exists on any connected brick. */
 	below(directory: string): readonly string[] {
 		const paths = new Set<string>();
 		for (const {brick} of this.#quorum())
@@ -129,7 +130,7 @@ export class ReplicaClient {
 		return [...paths];
 	}
 
-	/** Writes to all that are connected; the others of the set are blamed. Nobody else is. */
+	/** Writes to all connected bricks, and blames the other servers of the set. An undefined entry deletes the path. */
 	write(path: string, entry: Entry | undefined): void {
 		const live = this.#quorum();
 		this.#source(path, live);
@@ -140,7 +141,7 @@ export class ReplicaClient {
 		}
 	}
 
-	/** @returns false when another mount holds it on a brick */
+	/** @returns False if another mount holds the lock on any brick. */
 	tryLock(path: string, holder: object): boolean {
 		const live = this.#quorum();
 		if (this.read(path) === undefined) this.write(path, {kind: 'file', data: ''});
@@ -159,7 +160,7 @@ export class ReplicaClient {
 		return held;
 	}
 
-	/** Those that nobody blames for the path. None: split brain. */
+	/** Returns the bricks that no brick blames for the path. An empty result means split brain. */
 	sources(path: string, live: readonly Live[]): readonly Live[] {
 		return live.filter(({uuid}) => !live.some(({brick}) => brick.disk.blames(uuid, path)));
 	}
@@ -183,7 +184,7 @@ export interface Counts {
 	readonly unreachable: number;
 }
 
-/** What glfsheal counts. */
+/** Counts pending heals as glfsheal does. */
 export const countBlame = (
 	client: ReplicaClient,
 	set: ServerSet,
@@ -206,11 +207,14 @@ export const countBlame = (
 	};
 };
 
-/** For how many paths a brick blames servers among these. */
+/** Counts the paths for which a brick blames any of these servers. */
 export const blamesOf = (disk: BrickDisk, among: readonly NodeUuid[]): number =>
 	new Set(among.flatMap(server => [...(disk.blame.get(server) ?? [])])).size;
 
-/** One pass of a self-heal daemon: what the brick of its machine blames others for is copied to them, if all are up. */
+/**
+ * Runs one pass of a self-heal daemon: heals the entries for which the local brick blames others, but only if all
+ * bricks are up. @returns The number of healed entries, at most `limit`.
+ */
 export const healPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, limit: number): number => {
 	const live = client.live();
 	let healed = 0;
@@ -233,11 +237,11 @@ export const healPass = (client: ReplicaClient, set: ServerSet, own: BrickDisk, 
 	return healed;
 };
 
-/** Whether the brick blames the one of `joining` for all that it has. */
+/** Whether the brick blames the joining server for all of its entries. */
 export const isMarked = (disk: BrickDisk, joining: NodeUuid): boolean =>
 	[...disk.entries.keys()].every(path => disk.blames(joining, path));
 
-/** `trusted.add-brick`: everything that the bricks of the set have is missing on the one that joins. */
+/** Models `trusted.add-brick`: the other bricks blame the joining server for all their entries. */
 export const markNew = (client: ReplicaClient, set: ServerSet, joining: NodeUuid): void => {
 	const live = client.live();
 	if (live.length !== set.servers.length) throw new NotConnected('not all bricks can be reached');

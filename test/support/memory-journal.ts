@@ -1,19 +1,20 @@
-/** The journal's files in memory, which fail when they are told to; and records to put into them. */
+/** In-memory journal files with fault injection, and builders for records. */
 import {createHash} from 'node:crypto';
 import {type Dirent, type KeptFile} from '../../src/backing/directory.ts';
 import {type JournalFiles} from '../../src/journal/ports.ts';
 import {type FileState, type JournalRecord} from '../../src/journal/format.ts';
 
+/** Implements the file access of the journal in memory. */
 export class MemoryJournal implements JournalFiles {
 	readonly files = new Map<string, Buffer>();
 	readonly directories = new Set<string>();
 	readonly states_ = new Map<string, FileState>();
-	/** When a file was last changed; 0 where nothing is said. */
+	/** Last change time by path; 0 if absent. */
 	readonly changedMs = new Map<string, number>();
-	/** Calls of `readAt`. */
+	/** Number of `readAt` calls. */
 	looks = 0;
 	#touched = 0;
-	/** How many bytes of the next append arrive before it fails. */
+	/** If set, the next append writes this many bytes and then fails. */
 	failAfter: number | undefined;
 
 	async listAgain(path: string): Promise<readonly string[] | null> {
@@ -116,6 +117,7 @@ export class MemoryJournal implements JournalFiles {
 	}
 }
 
+/** Builds the attributes of a small regular file. */
 export const stateOf = (over: Partial<FileState> = {}): FileState => ({
 	ino: '00000000000000ab',
 	size: 3,
@@ -127,6 +129,7 @@ export const stateOf = (over: Partial<FileState> = {}): FileState => ({
 	...over,
 });
 
+/** Builds a successful `write` record for `a/b`. */
 export const recordOf = (counter: number, over: Partial<JournalRecord> = {}): JournalRecord => ({
 	counter,
 	timeMs: 1_700_000_000_000 + counter,

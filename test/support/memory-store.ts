@@ -1,4 +1,4 @@
-/** A Store over bricks in memory, or over one of its own: the calls that heal/ makes on a mounted filesystem. */
+/** An in-memory Store, backed by simulated bricks or a plain tree, for the file calls of src/heal/. */
 import {HekafsError} from '../../src/errors.ts';
 import {type Store} from '../../src/heal/metadata.ts';
 import {formatMarker, formatSetRecord} from '../../src/membership/marker.ts';
@@ -6,7 +6,7 @@ import {type ServerSet} from '../../src/membership/server-set.ts';
 import {type Entry} from './memory-bricks.ts';
 import {recordOf} from './sets.ts';
 
-/** The filesystem below a store. */
+/** The filesystem that backs a store. */
 export interface Tree {
 	read(path: string): Entry | undefined;
 	list(directory: string): readonly string[] | undefined;
@@ -16,7 +16,7 @@ export interface Tree {
 	unlock(path: string, holder: object): boolean;
 }
 
-/** Runs an effect when its time has come: with latency, or never, when the process has crashed. */
+/** Executes an effect. A simulation may delay it, or never run it if the process has crashed. */
 export type Carry = <T>(what: string, effect: () => T) => Promise<T>;
 
 const parentOf = (path: string): string => path.split('/').slice(0, -1).join('/');
@@ -43,7 +43,7 @@ const rename = (tree: Tree, from: string, to: string): void => {
 	tree.write(from, undefined);
 };
 
-/** As a backing tells it. */
+/** Builds the same error as a real backing. */
 const notEmpty = (path: string): HekafsError =>
 	new HekafsError('HEKAFS_STATE_UNREADABLE', `remove ${path} failed`, {
 		cause: Object.assign(new Error('directory not empty'), {code: 'ENOTEMPTY'}),
@@ -52,8 +52,10 @@ const notEmpty = (path: string): HekafsError =>
 const text = (data: string | Uint8Array): string => Buffer.from(data).toString('latin1');
 
 /**
- * @param carry for what changes something
- * @param look for what doesn't
+ * Creates a Store over a tree.
+ * @param holder Identifies this store's locks.
+ * @param runWrite Executes the calls that modify the tree.
+ * @param runRead Executes the read-only calls.
  */
 export const memoryStore = (tree: Tree, holder: object, carry: Carry, look: Carry = carry): Store => ({
 	listAgain: async path => look(`list ${path}`, () => tree.list(path) ?? null),
@@ -111,7 +113,7 @@ export const memoryStore = (tree: Tree, holder: object, carry: Carry, look: Carr
 	unlock: async path => carry(`unlock ${path}`, () => tree.unlock(path, holder)),
 });
 
-/** A filesystem without bricks: what unit tests of single files write to. */
+/** An unreplicated tree for unit tests. */
 export class MemoryTree implements Tree {
 	readonly entries = new Map<string, Entry>();
 	readonly locks = new Map<string, object>();
@@ -147,18 +149,18 @@ export class MemoryTree implements Tree {
 		return this.locks.get(path) === holder && this.locks.delete(path);
 	}
 
-	/** What `path` holds as a file. */
+	/** Returns a file's content; undefined if the path is not a file. */
 	text(path: string): string | undefined {
 		const entry = this.entries.get(path);
 		return entry?.kind === 'file' ? entry.data : undefined;
 	}
 }
 
-/** Carries everything out at once. */
-// oxlint-disable-next-line typescript/require-await -- a rejection, not an exception, is what callers get
+/** Executes each effect immediately. */
+// oxlint-disable-next-line typescript/require-await -- callers expect a rejection, not a synchronous exception
 export const atOnce: Carry = async (_what, effect) => effect();
 
-/** A filesystem with the record and the markers of a set. */
+/** Builds a tree with the record and the markers of a set. */
 export const treeOfSet = (set: ServerSet): MemoryTree => {
 	const tree = new MemoryTree();
 	tree.write('.hekafs', {kind: 'dir'});
@@ -171,7 +173,7 @@ export const treeOfSet = (set: ServerSet): MemoryTree => {
 	return tree;
 };
 
-/** `backingOf` of a mount in memory: only the journal, plugins and repairs have one. */
+/** Stands in for the backing of an in-memory mount. Only the journal, plugins and repairs need a real one. */
 export const noBacking = (): never => {
 	throw new Error('a mount in memory has no backing');
 };

@@ -1,4 +1,4 @@
-/** What a planner sees on node n of a cluster of four, all well; tests change one thing at a time. */
+/** A planner's observations of a healthy four-node cluster, for tests to modify. */
 import {type ClusterObservation} from '../../src/heal/reconfigure/plan.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type NodeState} from '../../src/membership/node-state.ts';
@@ -9,6 +9,7 @@ import {generationOf, NOW, reportOf, serverOf, uuidOf} from './sets.ts';
 
 export const NODES = [1, 2, 3, 4] as const;
 
+/** Builds the status response of node n. */
 export const answerOf = (
 	n: number,
 	set: ServerSet | null,
@@ -16,6 +17,7 @@ export const answerOf = (
 ): PeerAnswer => ({kind: 'report', report: reportOf(n, set, changes), address: `h${n}`, elapsedMs: 1});
 export const silent: PeerAnswer = {kind: 'silent', problem: 'connection refused'};
 
+/** Builds the state file of node n for a set. */
 export const stateOf = (n: number, set: ServerSet): NodeState => ({
 	format: 2,
 	filesystemId: set.filesystemId,
@@ -29,7 +31,10 @@ export const stateOf = (n: number, set: ServerSet): NodeState => ({
 	retired: null,
 });
 
-/** Everybody answers; with a set, all its servers are up and node n has verified it. */
+/**
+ * Builds node n's observation, in which all nodes respond. If there is a set, its servers are up and node n has
+ * verified it.
+ */
 export const observationOf = (n: number, set: ServerSet | null): ClusterObservation => {
 	const others = NODES.filter(m => m !== n);
 	return {
@@ -44,7 +49,7 @@ export const observationOf = (n: number, set: ServerSet | null): ClusterObservat
 	};
 };
 
-/** The same with some answers replaced. */
+/** Replaces the responses of some nodes. Undefined removes a response. */
 export const withAnswers = (
 	o: ClusterObservation,
 	...answers: ReadonlyArray<readonly [number, PeerAnswer | undefined]>

@@ -1,8 +1,8 @@
-/** A filesystem for tests without a kernel: records each call and answers what it was told, else plausible things. */
+/** A fake filesystem for tests without a kernel. It records each call and returns plausible or overridden results. */
 import type {AttrReply, Entry, FilesystemOps} from '../../src/fuse/filesystem.ts';
 import {STATX, STATX_SIZE} from '../../src/posix/statx.ts';
 
-/** The attributes that the golden replies hold. */
+/** Builds the attributes used in the golden replies. */
 export const goldenStatx = (): Buffer => {
 	const statx = Buffer.alloc(STATX_SIZE);
 	statx.writeBigUInt64LE(77n, STATX.ino);
@@ -87,7 +87,7 @@ const ANSWERS: Readonly<Record<keyof FilesystemOps, () => unknown>> = {
 	undo: () => undefined,
 };
 
-/** @param overrides answers for single operations */
+/** Creates the fake filesystem. @param overrides Implementations of individual operations. */
 export const recordingOps = (
 	overrides: Partial<FilesystemOps> = {},
 ): {readonly ops: FilesystemOps; readonly calls: Recorded[]} => {

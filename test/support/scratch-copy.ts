@@ -1,4 +1,4 @@
-/** A local directory in the place of the mount, its copy, and both as a reader sees them. */
+/** A scratch directory that stands in for the mount, together with its mirror. */
 import * as fs from 'node:fs';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -17,17 +17,19 @@ import {STATX} from '../../src/posix/statx.ts';
 export const FILESYSTEM = '0f9d2a4c-0000-4000-8000-000000000001';
 const DEADLINE_MS = 60_000;
 
+/** Polls until `check` returns true. @throws After one minute. */
 export const until = async (what: string, check: () => boolean): Promise<void> => {
 	for (const end = performance.now() + DEADLINE_MS; !check();) {
-		if (performance.now() > end) throw new Error(`not within ${DEADLINE_MS} ms: ${what}`);
+		if (performance.now() > end) throw new Error(`timed out after ${DEADLINE_MS} ms: ${what}`);
 		await delay(5);
 	}
 };
 
+/** A source tree and its mirror in a temporary directory, removed when the test ends. */
 export class ScratchCopy {
-	/** What is copied. */
+	/** The source tree. */
 	readonly tree: string;
-	/** Where the copy is kept. */
+	/** The mirror's directory. */
 	readonly directory: string;
 	readonly view: CopyView;
 	readonly store: CopyStore;
@@ -38,7 +40,7 @@ export class ScratchCopy {
 
 	constructor(t: ExecutionContext) {
 		const scratch = fs.mkdtempSync(join(tmpdir(), 'hekafs-copy-'));
-		// A follower that was stopped may still be removing its draft.
+		// A stopped follower may still be removing its temporary file.
 		t.teardown(async () => fs.promises.rm(scratch, {recursive: true, force: true, maxRetries: 5}));
 		this.#t = t;
 		this.tree = join(scratch, 'mount');
@@ -48,12 +50,12 @@ export class ScratchCopy {
 		fs.mkdirSync(this.tree);
 	}
 
-	/** Of a path from the root, in the tree that is copied. */
+	/** Returns the absolute path in the source tree. */
 	at(path: string): string {
 		return join(this.tree, path);
 	}
 
-	/** Of a path from the root, on the disk of the copy. */
+	/** Returns the absolute path in the mirror's directory. */
 	onDisk(path: string): string {
 		return join(this.directory, TREE, path);
 	}
@@ -62,12 +64,13 @@ export class ScratchCopy {
 		return fs.lstatSync(this.at(path), {bigint: true}).ino;
 	}
 
-	/** Writes a file, and makes its directories. */
+	/** Writes a file in the source tree, creating its parent directories. */
 	write(path: string, content: string | Buffer): void {
 		fs.mkdirSync(join(this.at(path), '..'), {recursive: true});
 		fs.writeFileSync(this.at(path), content);
 	}
 
+	/** Creates a follower that is stopped when the test ends. */
 	follower(options: Partial<CopyFollowerOptions> = {}): CopyFollower {
 		const follower = new CopyFollower({
 			directory: this.directory,
@@ -82,7 +85,7 @@ export class ScratchCopy {
 		return follower;
 	}
 
-	/** Runs a scan; without `use` a look at the whole tree. */
+	/** Runs `use` on a new scan, or scans the whole tree. */
 	async scan(options: Partial<ScanOptions> = {}, use?: (scan: Scan) => Promise<unknown>): Promise<Scan> {
 		const {store} = this;
 		await store.prepare();
@@ -106,7 +109,7 @@ export class ScratchCopy {
 		}
 	}
 
-	/** Runs `use` with a file of the copy. @returns the name of the error if it can't be opened */
+	/** Runs `use` on a file of the mirror. @returns Its result, or the errno name if the file cannot be opened. */
 	withFile<T>(path: string, use: (file: CopiedFile) => T): T | string {
 		let file = this.view.root();
 		for (const name of path.split('/').filter(Boolean)) {
@@ -123,7 +126,7 @@ export class ScratchCopy {
 		}
 	}
 
-	/** @returns what a reader of the copy gets: the content, or the name of the error */
+	/** Reads a file from the mirror. @returns The content, or the errno name. */
 	read(path: string): string {
 		return this.withFile(path, file => {
 			const into = Buffer.alloc(sizeOf(file.statx) + 1);
@@ -132,7 +135,7 @@ export class ScratchCopy {
 		});
 	}
 
-	/** A line for each name of the tree: path, inode number, mode, links, ctime, content. */
+	/** Describes the source tree, one line per entry: path, inode number, mode, link count, ctime and content. */
 	original(path = ''): string[] {
 		const stat = fs.lstatSync(this.at(path), {bigint: true});
 		const content = stat.isFile() ? fs.readFileSync(this.at(path), 'latin1') : '';
@@ -142,7 +145,7 @@ export class ScratchCopy {
 		return [line, ...names.flatMap(name => this.original(join(path, name)))];
 	}
 
-	/** The same as a reader of the copy sees it. */
+	/** Describes the mirror, in the format of `describeSource`. */
 	copied(path = ''): string[] {
 		return [
 			this.withFile(path, file => {

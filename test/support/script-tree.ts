@@ -1,4 +1,4 @@
-/** A plain directory as the config filesystem, and the example scripts run on it as child processes. */
+/** Runs the example scripts against a plain directory that stands in for the config filesystem. */
 import {spawn} from 'node:child_process';
 import {mkdirSync, mkdtempSync, readdirSync, rmSync} from 'node:fs';
 import {tmpdir} from 'node:os';
@@ -17,10 +17,11 @@ export interface Outcome {
 export interface RunOptions {
 	readonly input?: string;
 	readonly env?: Readonly<Record<string, string>>;
-	/** The shell that reads the script; default sh. */
+	/** The shell that runs the script; sh by default. */
 	readonly shell?: readonly string[];
 }
 
+/** A temporary configuration tree, removed when the test ends. */
 export class ScriptTree {
 	readonly root: string;
 
@@ -34,16 +35,17 @@ export class ScriptTree {
 		return join(this.root, ...names);
 	}
 
-	/** Names below a directory, sorted, hidden ones too. */
+	/** Lists a directory, sorted and including hidden entries. */
 	names(...path: string[]): string[] {
 		return readdirSync(this.path(...path)).sort();
 	}
 
+	/** Runs one of the example scripts. */
 	async run(script: string, args: readonly string[], options: RunOptions = {}): Promise<Outcome> {
 		return await this.spawn([...(options.shell ?? ['sh']), join(EXAMPLES, script), ...args], options);
 	}
 
-	/** Runs a piece of shell with the library read in. */
+	/** Runs shell code after sourcing hfs-lib.sh. */
 	async shell(code: string, env: Readonly<Record<string, string>> = {}): Promise<Outcome> {
 		return await this.spawn(['sh', '-c', `. "${EXAMPLES}/hfs-lib.sh"\n${code}`, 'test'], {env});
 	}

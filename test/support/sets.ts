@@ -1,11 +1,11 @@
-/** Server sets, markers, records and reports for tests, made from small numbers. */
+/** Builds server sets, markers, records and reports from small node numbers. */
 import {type Epoch, type FilesystemId, type Generation, type NodeUuid} from '../../src/membership/ids.ts';
 import {type Marker, type MarkerRead, type SetRecord} from '../../src/membership/marker.ts';
 import {type StatusReport} from '../../src/membership/report.ts';
 import {makeServerSet, type Server, type ServerSet} from '../../src/membership/server-set.ts';
 import {attemptAbove} from '../../src/membership/vote.ts';
 
-/** UUID number n; larger n sorts later. */
+/** Returns the UUID of node n. UUIDs sort in the order of their numbers. */
 export const uuidOf = (n: number): NodeUuid =>
 	`${n.toString(16).padStart(8, '0')}-0000-4000-8000-000000000000` as NodeUuid;
 export const filesystemOf = (n: number): FilesystemId =>
@@ -14,14 +14,14 @@ export const FS = filesystemOf(1);
 export const NOW = '2026-03-01T12:00:00.000Z';
 
 export const serverOf = (n: number): Server => ({uuid: uuidOf(n), address: `h${n}`, port: 24_100});
-/** The servers in the order of the numbers. */
+/** Builds a set whose servers are in the given order. */
 export const setOf = (
 	epoch: number,
 	numbers: readonly number[],
 	filesystem: FilesystemId = FS,
 	attempt = 0,
 ): ServerSet => makeServerSet(filesystem, epoch as Epoch, numbers.map(serverOf), attempt);
-/** The first attempt of node `by`. */
+/** Returns the first attempt number that node `by` would use. */
 export const firstAttempt = (by: number): number => attemptAbove(0, uuidOf(by));
 export const uuids = (...numbers: readonly number[]): ReadonlySet<NodeUuid> => new Set(numbers.map(uuidOf));
 export const generationOf = (n: number): Generation => n as Generation;
@@ -45,7 +45,7 @@ export const markerRead = (n: number, changes: Partial<Marker> = {}): MarkerRead
 	marker: markerOf(n, changes),
 });
 
-/** A report of node n that serves in `set` (when it is in it) and has agreed. */
+/** Builds a healthy report of node n, which is a config server if it is in `set`. */
 export const reportOf = (
 	n: number,
 	set: ServerSet | null,

@@ -1,7 +1,4 @@
-/**
- * A cluster in memory that runs the real heal/ code: machines, their daemons, the network between them, and writers on
- * every node. What the writers are told and what they read back is checked as it happens.
- */
+/** An in-memory cluster that runs the real code of src/heal/: machines, their daemons and the network between them. */
 import {type Findings} from '../../src/heal/reconfigure/coordinator.ts';
 import {HekafsError} from '../../src/errors.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
@@ -14,21 +11,23 @@ import {serverOf, setOf, uuidOf} from './sets.ts';
 import {answerOf, Daemon, type DaemonWorld, type Message} from './simulated-daemon.ts';
 import {type Defects, Machine} from './simulated-machine.ts';
 
+/** What the network does with one request. */
 export type Fate = 'delivered' | 'lost' | 'answer lost' | {readonly delayMs: number};
 
 export interface ClusterOptions {
 	readonly nodes: number;
 	readonly seed: number;
 	readonly defects?: Defects;
-	/** A filesystem that these nodes serve from the start. */
+	/** Nodes that are config servers from the start. */
 	readonly servers?: readonly number[];
 }
 
 const WAY_MS = 3;
-/** A peer that does not answer is given up after this. */
+/** Time until a request to an unreachable peer fails. */
 const REFUSED_MS = 500;
 const REQUEST_TIMEOUT_MS = 40_000;
 
+/** Simulated machines and their network, with fault injection. */
 export class SimulatedCluster {
 	readonly clock = new FakeClock();
 	readonly random: SeededRandom;
@@ -38,9 +37,9 @@ export class SimulatedCluster {
 	readonly #cuts = new Set<string>();
 	readonly #defects: Defects;
 	readonly #setIds = new WeakMap<ServerSet, string>();
-	/** Counts everything that an invariant may depend on. */
+	/** Incremented on every change that may affect an invariant. */
 	version = 0;
-	/** Whether a call of a daemon is where it dies, and how. */
+	/** Decides whether a daemon crashes at a call, and how. */
 	dies: (daemon: Daemon, what: string, phase: 'before' | 'after') => 'process' | 'power' | undefined = () =>
 		undefined;
 	fateOf: (from: Daemon, to: NodeUuid, request: Message) => Fate = () => 'delivered';
@@ -70,7 +69,7 @@ export class SimulatedCluster {
 		return this.machines[number - 1]!;
 	}
 
-	/** The running daemon of a node. Throws when there is none. */
+	/** Returns a node's daemon. @throws If the daemon is not running. */
 	daemon(number: number): Daemon {
 		const daemon = this.daemons.get(uuidOf(number));
 		if (daemon?.alive !== true) throw new Error(`no daemon runs on node ${number}`);
@@ -81,6 +80,7 @@ export class SimulatedCluster {
 		return this.daemons.get(uuidOf(number))?.alive === true;
 	}
 
+	/** Powers the machine on and starts its daemon, unless that is running. */
 	startDaemon(machine: Machine): void {
 		machine.on = true;
 		if (this.daemons.get(machine.uuid)?.alive === true) return;
@@ -88,6 +88,7 @@ export class SimulatedCluster {
 		this.daemons.set(machine.uuid, new Daemon(machine, this.#world()));
 	}
 
+	/** Kills a node's hekafsd. Its brick keeps running. */
 	crash(number: number): void {
 		this.note(`node ${number}: hekafsd is killed`);
 		this.daemons.get(uuidOf(number))?.crash();
@@ -99,18 +100,19 @@ export class SimulatedCluster {
 		this.daemons.get(uuidOf(number))?.crash();
 	}
 
-	/** kill -9 of a brick. */
+	/** Kills a node's brick with SIGKILL. */
 	killBrick(number: number): void {
 		this.note(`node ${number}: its brick is killed`);
 		this.machine(number).brick = undefined;
 		this.version++;
 	}
 
+	/** Partitions two nodes from each other. */
 	cut(a: number, b: number): void {
 		this.note(`cut ${a}-${b}`);
 		this.#cuts.add(`${Math.min(a, b)}-${Math.max(a, b)}`);
 		this.version++;
-		// A server drops the locks of a client that it has lost.
+		// A brick releases the locks of a disconnected client.
 		for (const [holder, host] of [
 			[a, b],
 			[b, a],
@@ -121,12 +123,14 @@ export class SimulatedCluster {
 		}
 	}
 
+	/** Removes all partitions. */
 	mend(): void {
-		this.note('the network is whole');
+		this.note('all partitions are healed');
 		this.#cuts.clear();
 		this.version++;
 	}
 
+	/** Appends a line to the log, with the simulated time. */
 	note(text: string): void {
 		this.log.push(`${(this.clock.now() / 1000).toFixed(3)} ${text}`);
 	}
@@ -200,7 +204,7 @@ export class SimulatedCluster {
 		};
 	}
 
-	/** The other daemon, when it runs and the network is whole between them. */
+	/** Returns the target's daemon if it is running and reachable. */
 	#reached(from: Daemon, to: NodeUuid): Daemon | undefined {
 		const daemon = this.daemons.get(to);
 		return daemon?.alive === true && this.reaches(from.machine, daemon.machine) ? daemon : undefined;

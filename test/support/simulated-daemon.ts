@@ -1,4 +1,4 @@
-/** One run of hekafsd on a simulated machine: the real Node, Loop, Changes and PeerHandler over fakes that can crash anywhere. */
+/** One run of hekafsd on a simulated machine: the real control plane on fake ports, which can crash at any call. */
 import {AllReady} from '../../src/heal/readiness.ts';
 import {Changes, type Findings} from '../../src/heal/reconfigure/coordinator.ts';
 import {areHealthy, type Knowledge, setsIn} from '../../src/heal/cluster-view.ts';
@@ -25,28 +25,28 @@ import {type Carry, memoryStore, noBacking} from './memory-store.ts';
 import {type Machine} from './simulated-machine.ts';
 import {serverOf} from './sets.ts';
 
-/** What a daemon sees of the world outside its machine. */
+/** The daemon's environment outside its machine. */
 export interface DaemonWorld {
 	readonly now: () => number;
 	readonly after: (ms: number, action: () => void) => () => void;
-	/** How long a call that changes something takes. */
+	/** Duration of a modifying call. */
 	readonly latencyMs: () => number;
 	readonly client: (set: ServerSet, local: NodeUuid) => ReplicaClient;
-	/** Servers whose brick, whatever it exports, takes a connection from this machine. */
+	/** Returns the servers whose bricks accept a connection from this machine, whatever they export. */
 	readonly reachable: (set: ServerSet, from: NodeUuid) => ReadonlySet<NodeUuid>;
-	/** Carries a request to another node; rejects when it or its answer is lost. */
+	/** Sends a request to another node. Rejects if the request or the response is lost. */
 	readonly post: (from: Daemon, to: NodeUuid, request: Message) => Promise<unknown>;
-	/** What asking everybody gives. */
+	/** Returns the result of one round of discovery. */
 	readonly ask: (from: Daemon) => Findings;
-	/** Whether this call of the daemon, before or after its effect, is where it dies. */
+	/** Whether the daemon crashes before or after this call. */
 	readonly dies: (daemon: Daemon, what: string, phase: 'before' | 'after') => boolean;
 	readonly changed: () => void;
 	readonly log: (daemon: Daemon, text: string) => void;
-	/** The locks of these holders are released. */
+	/** Releases the locks of these holders. */
 	readonly drop: (holders: ReadonlySet<object>) => void;
 }
 
-/** What one daemon sends to another. */
+/** A request from one daemon to another. */
 export type Message =
 	PeerRequest | {readonly kind: 'change'; readonly change: SetChange; readonly question: Question};
 
@@ -55,7 +55,7 @@ const nameOf = (message: Message): string =>
 
 export class Crash extends Error {}
 
-/** What a mount of a dead process answers to its (equally dead) callers: nothing. */
+/** Never settles, like a call in a process that has died. */
 const never = async <T>(): Promise<T> => new Promise<T>(() => undefined);
 
 const ASK_MS = 2000;
@@ -65,11 +65,12 @@ const LOOK_TAKES_MS = 2;
 export interface SimulatedMount extends GenerationMount {
 	readonly set: ServerSet;
 	readonly client: ReplicaClient;
-	/** By what its locks are known. */
+	/** Identifies this mount's locks. */
 	readonly holder: object;
 	readonly ended: boolean;
 }
 
+/** A simulated hekafsd process. */
 export class Daemon {
 	readonly machine: Machine;
 	readonly #world: DaemonWorld;
@@ -78,7 +79,7 @@ export class Daemon {
 	readonly changes: Changes;
 	readonly peers: PeerHandler;
 	readonly gate: Gate;
-	/** The mount that the overlay's operations go to. */
+	/** The mount that the overlay currently uses. */
 	overlay: SimulatedMount | undefined;
 	alive = true;
 	readonly mounts = new Set<SimulatedMount>();
@@ -99,7 +100,7 @@ export class Daemon {
 			overlay: {
 				switchTo: async generation => this.#carry('switch', () => this.#switchTo(generation)),
 				hasLocks: () => false,
-				// On every second node nobody counts as a user.
+				// Even-numbered nodes have no users.
 				idleForMs: () => (machine.number % 2 === 0 ? Infinity : 0),
 				checkLocks: async () => Promise.resolve(true),
 				keepLocks: async () => Promise.resolve(true),
@@ -143,14 +144,14 @@ export class Daemon {
 		void this.#round();
 	}
 
-	/** A timer that dies with the process. */
+	/** Sets a timer that does not fire after a crash. @returns A function that cancels it. */
 	after(ms: number, action: () => void): () => void {
 		return this.#world.after(ms, () => {
 			if (this.alive) action();
 		});
 	}
 
-	/** kill -9 of hekafsd: its brick and self-heal daemon live on, its mounts and locks are gone. */
+	/** Models SIGKILL: the brick and the self-heal daemon keep running, but mounts and locks are lost. */
 	crash(): void {
 		this.alive = false;
 		this.#world.drop(new Set([...this.mounts].map(mount => mount.holder)));
@@ -171,7 +172,7 @@ export class Daemon {
 		});
 	}
 
-	/** What the HTTP server does with a request whose signature is right. */
+	/** Dispatches an authenticated request, as the HTTP server does. */
 	async handle(message: Message): Promise<unknown> {
 		switch (message.kind) {
 			case 'announce':
@@ -192,7 +193,7 @@ export class Daemon {
 		return !this.alive;
 	}
 
-	/** A call that is over at once: state files. */
+	/** Runs a synchronous call, such as a write of the state file. */
 	#now(what: string, effect: () => void): void {
 		if (this.#dies(what, 'before')) throw new Crash(what);
 		effect();
@@ -237,10 +238,10 @@ export class Daemon {
 		const generation = ++this.#generation as Generation;
 		let ended = false;
 		const usable = <T>(effect: () => T): T => {
-			if (ended) throw new NotConnected('ENOTCONN: it is unmounted');
+			if (ended) throw new NotConnected('ENOTCONN: unmounted');
 			return effect();
 		};
-		// oxlint-disable-next-line typescript/require-await -- a rejection, not an exception, is what callers get
+		// oxlint-disable-next-line typescript/require-await -- callers expect a rejection, not a synchronous exception
 		const look: Carry = async (_what, effect) => usable(effect);
 		const change: Carry = async (what, effect) =>
 			this.#carry(what, () => {
@@ -263,17 +264,17 @@ export class Daemon {
 			store: memoryStore(client, holder, change, look),
 			up: async () => {
 				await this.#pause(LOOK_TAKES_MS);
-				// Without quorum the state of the servers can't be read either.
+				// Without quorum, the state of the servers cannot be read either.
 				return usable(() => {
 					if (!client.hasQuorum()) throw new NotConnected('ENOTCONN: too few servers');
 					return new Set(client.live().map(l => l.uuid));
 				});
 			},
-			// oxlint-disable-next-line typescript/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			reachable: async () => world.reachable(set, uuid),
-			// oxlint-disable-next-line typescript/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			alive: async () => !ended,
-			// oxlint-disable-next-line typescript/require-await -- it never rejects
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			end: async () => {
 				ended = true;
 				this.mounts.delete(mount);
@@ -329,7 +330,7 @@ export class Daemon {
 	}
 }
 
-/** How a node shows itself to those that ask. */
+/** Builds the daemon's response to a status request. */
 export const answerOf = (daemon: Daemon): PeerAnswer => ({
 	kind: 'report',
 	report: daemon.report(),

@@ -1,4 +1,4 @@
-/** A machine of a simulated cluster: disks and state files that outlive every crash, processes that don't. */
+/** A simulated machine. Its disks and state file survive crashes; its processes do not. */
 import {formatNodeState, type NodeState, parseNodeState} from '../../src/membership/node-state.ts';
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {type ServerSet} from '../../src/membership/server-set.ts';
@@ -16,36 +16,37 @@ import {
 } from './memory-bricks.ts';
 import {type Carry} from './memory-store.ts';
 
-/** What a planted bug changes; the rules as they are when nothing is given. */
+/** Planted bugs. With no field set, the simulation behaves correctly. */
 export interface Defects {
-	/** Every set is exported and asked for under one name. */
+	/** All sets use the same export name. */
 	readonly noFence?: boolean;
-	/** Clients don't need a majority of the set. */
+	/** Clients do not need a majority of the set. */
 	readonly noQuorum?: boolean;
-	/** What the state file loses. */
+	/** Drops information when the state file is written. */
 	readonly forgets?: (state: NodeState) => NodeState;
-	/** The mark of a joining brick is set this much later. */
+	/** Delays the marking of a joining brick. */
 	readonly markDelayMs?: number;
-	/** A joining brick begins with what an earlier one held. */
+	/** A joining brick starts with the content of an earlier brick. */
 	readonly reusesBricks?: boolean;
 }
 
 export interface MachineWorld {
 	readonly now: () => number;
 	readonly after: (ms: number, action: () => void) => void;
-	/** A client on this machine. */
+	/** Creates a client on this machine. */
 	readonly client: (set: ServerSet, local: NodeUuid, under?: ServerSet) => ReplicaClient;
 	readonly nameOf: (set: ServerSet) => string;
-	/** Something happened that invariants may depend on. */
+	/** Signals a change that may affect an invariant. */
 	readonly changed: () => void;
 	readonly defects: Defects;
 }
 
 const BRICK_PORT = 24_100;
 const HEAL_MS = 1000;
-/** Entries that a self-heal daemon heals in one pass. */
+/** Number of entries that a self-heal daemon heals in one pass. */
 const HEALS_PER_PASS = 5;
 
+/** One node's disks and GlusterFS processes. */
 export class Machine {
 	readonly uuid: NodeUuid;
 	readonly number: number;
@@ -54,9 +55,9 @@ export class Machine {
 	brick: BrickProcess | undefined;
 	selfHeal: {readonly set: ServerSet; readonly under: ServerSet} | undefined;
 	readonly directories = new Map<string, BrickDisk>();
-	/** Whether nothing can be made or renamed beside the bricks: their disk has failed. The state file is on another one. */
+	/** Models a failed brick disk, on which nothing can be created or renamed. The state file is on another disk. */
 	isDiskReadOnly = false;
-	/** A firewall keeps this machine from other bricks. */
+	/** Models a firewall between this machine and the other bricks. */
 	isWalledOff = false;
 	stateFile: string | undefined;
 	#aside = 0;
@@ -82,11 +83,11 @@ export class Machine {
 	get state(): NodeState | undefined {
 		if (this.stateFile === undefined) return undefined;
 		const read = parseNodeState(Buffer.from(this.stateFile));
-		if (read.kind !== 'state') throw new Error(`node ${this.number}: its state file can't be read`);
+		if (read.kind !== 'state') throw new Error(`node ${this.number}: the state file is invalid`);
 		return read.state;
 	}
 
-	/** @param carry runs what is written as the process would, or never */
+	/** Creates the machine's state store. @param runWrite Executes a write, or throws if the process crashes. */
 	stateStore(carry: (what: string, effect: () => void) => void): StateStore {
 		const {defects} = this.#world;
 		return {
@@ -99,6 +100,7 @@ export class Machine {
 		};
 	}
 
+	/** Creates the port for the machine's brick and self-heal daemon. */
 	bricks(carry: Carry): Bricks {
 		const {client, changed, after, defects} = this.#world;
 		return {
@@ -111,7 +113,7 @@ export class Machine {
 					changed();
 				}),
 			running: async (set, directory) =>
-				// oxlint-disable-next-line typescript/require-await -- a look
+				// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 				(async () => this.brick?.name === this.#world.nameOf(set) && this.brick.directory === directory)(),
 			setAside: async directory => carry('set aside', () => this.#setAside(directory)),
 			startSelfHeal: async (set, under = set) =>
@@ -138,19 +140,19 @@ export class Machine {
 							try {
 								mark();
 							} catch {
-								// Not all bricks can be reached by now.
+								// Some bricks have become unreachable in the meantime.
 							}
 						});
 				}),
 			reaches: async () => Promise.resolve(!this.isWalledOff),
-			// oxlint-disable-next-line typescript/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			isMarked: async (directory, joining) => isMarked(this.directories.get(directory)!, joining),
-			// oxlint-disable-next-line typescript/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			blames: async (directory, among) => blamesOf(this.directories.get(directory)!, among),
 			isIndexEmpty: async directory =>
 				Promise.resolve([...this.directories.get(directory)!.blame.values()].every(({size}) => size === 0)),
 			hasCutChanges: async () => Promise.resolve(false),
-			// oxlint-disable-next-line typescript/require-await -- a look
+			// oxlint-disable-next-line typescript/require-await -- the port is asynchronous
 			countHeals: async (set, only, under): Promise<Heals> =>
 				countBlame(client(set, this.uuid, under), set, only),
 		};

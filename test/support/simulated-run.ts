@@ -1,4 +1,4 @@
-/** A simulated cluster with writers, checked after every event; what tests tell it to do, and what they expect of it. */
+/** Drives a simulated cluster with writers, and checks the invariants after every event. */
 import {type NodeUuid} from '../../src/membership/ids.ts';
 import {checkNow, unrest, Violation} from './cluster-checks.ts';
 import {type ClusterOptions, SimulatedCluster} from './simulated-cluster.ts';
@@ -11,13 +11,14 @@ export type Request =
 
 export type Outcome = {readonly done: string} | {readonly failed: string};
 
-/** A request that has not ended by then never will: its daemon is dead. */
+/** A request that takes longer than this will never finish, because its daemon is dead. */
 const REQUEST_LIMIT_MS = 120_000;
-/** From everything being up again until all is well. */
+/** Time allowed for convergence once everything is running again. */
 export const REST_LIMIT_MS = 60_000;
-/** Heals of a new brick come on top. */
+/** Additional time for healing a new brick. */
 const HEAL_LIMIT_MS = 60_000;
 
+/** One simulation: a cluster, its writers and the invariant checks. */
 export class SimulatedRun {
 	readonly cluster: SimulatedCluster;
 	readonly writers: Writers;
@@ -28,7 +29,7 @@ export class SimulatedRun {
 		this.writers = new Writers(this.cluster);
 	}
 
-	/** Lets time pass, checking after every event. Throws a Violation. */
+	/** Advances the clock by `ms`, or until `done` returns true. @throws InvariantViolation */
 	async pass(ms: number, done: () => boolean = () => false): Promise<void> {
 		await this.cluster.clock.advance(ms, () => {
 			this.check();
@@ -36,6 +37,7 @@ export class SimulatedRun {
 		});
 	}
 
+	/** Checks the invariants if anything has changed. @throws InvariantViolation */
 	check(): void {
 		if (this.writers.violation !== undefined) throw this.writers.violation;
 		if (this.#checked === this.cluster.version) return;
@@ -43,7 +45,7 @@ export class SimulatedRun {
 		checkNow(this.cluster);
 	}
 
-	/** Begins a request. Its outcome never comes when its daemon dies. */
+	/** Starts a request. The promise never settles if the daemon crashes. */
 	async begin(request: Request): Promise<Outcome> {
 		const {cluster} = this;
 		const {changes} = cluster.daemon(request.node);
@@ -64,7 +66,7 @@ export class SimulatedRun {
 		}
 	}
 
-	/** Carries out a request; undefined when its daemon died over it. */
+	/** Runs a request to its end. @returns undefined if the daemon crashed. */
 	async request(request: Request): Promise<Outcome | undefined> {
 		let outcome: Outcome | undefined;
 		const {cluster} = this;
@@ -74,14 +76,14 @@ export class SimulatedRun {
 		return outcome;
 	}
 
-	/** Carries out a request that must succeed. */
+	/** Runs a request. @throws Unless it succeeds. */
 	async require(request: Request): Promise<void> {
 		const outcome = await this.request(request);
 		if (outcome === undefined || 'failed' in outcome)
-			throw new Error(`${JSON.stringify(request)}: ${outcome?.failed ?? 'its daemon died'}`);
+			throw new Error(`${JSON.stringify(request)}: ${outcome?.failed ?? 'the daemon crashed'}`);
 	}
 
-	/** A cluster in which these nodes serve, and all is well. */
+	/** Makes these nodes config servers, one at a time, and waits for convergence. */
 	async founded(...servers: readonly number[]): Promise<void> {
 		for (const node of servers) {
 			await this.require({kind: 'serve', node});
@@ -89,7 +91,7 @@ export class SimulatedRun {
 		}
 	}
 
-	/** Everything that is not gone for good is up again. */
+	/** Removes all faults and restarts every node that is not permanently lost. */
 	#mend(goneForGood: readonly number[]): void {
 		const {cluster} = this;
 		cluster.dies = () => undefined;
@@ -99,7 +101,7 @@ export class SimulatedRun {
 			if (!goneForGood.includes(machine.number)) cluster.startDaemon(machine);
 	}
 
-	/** Everything that is left is up again: within a minute nobody carries out or waits for a change any more. */
+	/** Removes all faults, and requires that no change is pending after a minute. */
 	async settled(...goneForGood: readonly number[]): Promise<void> {
 		const {cluster} = this;
 		this.#mend(goneForGood);
@@ -113,11 +115,11 @@ export class SimulatedRun {
 		await this.pass(5000);
 	}
 
-	/** Everything is up again: within a minute, and what healing takes, all is well without anybody's help. */
+	/** Removes all faults, and requires that the cluster converges on its own and has kept all acknowledged writes. */
 	async rest(...goneForGood: readonly number[]): Promise<void> {
 		const {cluster} = this;
 		this.#mend(goneForGood);
-		const found: {why: string | undefined} = {why: 'it was never looked'};
+		const found: {why: string | undefined} = {why: 'not checked yet'};
 		let lookedAtMs = 0;
 		await this.pass(REST_LIMIT_MS + HEAL_LIMIT_MS, () => {
 			if (cluster.clock.now() - lookedAtMs < 500) return false;
@@ -125,11 +127,11 @@ export class SimulatedRun {
 			found.why = unrest(cluster, goneForGood);
 			return found.why === undefined;
 		});
-		if (found.why !== undefined) throw new Violation(`no rest: ${found.why}`);
+		if (found.why !== undefined) throw new Violation(`no convergence: ${found.why}`);
 		this.writers.checkAll();
 	}
 
-	/** The numbers of the nodes that serve, as the first one that runs knows it. */
+	/** Returns the numbers of the config servers, according to the first running node. */
 	servers(): readonly number[] {
 		const {cluster} = this;
 		const set = cluster.machines.find(machine => cluster.isUp(machine.number))?.state?.set;

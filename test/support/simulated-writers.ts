@@ -1,4 +1,4 @@
-/** Writers on every node of a simulated cluster: what is acknowledged to them must stay (P2), and be read by all. */
+/** Writers on every node of a simulated cluster. Acknowledged writes must survive (P2) and be visible on all nodes. */
 import {type Entry, NotConnected} from './memory-bricks.ts';
 import {Violation} from './cluster-checks.ts';
 import {type Daemon} from './simulated-daemon.ts';
@@ -6,12 +6,13 @@ import {type SimulatedCluster} from './simulated-cluster.ts';
 
 const WRITE_EVERY_MS = 400;
 const FILES = 4;
-/** A write that hangs in the backing mount takes this long; else some milliseconds. */
+/** Duration of a write that hangs in the backing mount. Other writes take a few milliseconds. */
 const HANGING_MS = 5000;
 
+/** Writes random files through each node's gate and verifies what it reads back. */
 export class Writers {
 	readonly #cluster: SimulatedCluster;
-	/** What was acknowledged last, by path; undefined is a deletion. */
+	/** The last acknowledged content by path; undefined means deleted. */
 	readonly acknowledged = new Map<string, string | undefined>();
 	violation: Violation | undefined;
 	written = 0;
@@ -31,7 +32,7 @@ export class Writers {
 		});
 	}
 
-	/** As the overlay does it: through the gate first, then through the mount that is current when the call is made. */
+	/** Like the overlay, passes the gate first and then uses the mount that was current at that time. */
 	#begin(daemon: Daemon): void {
 		const {clock, random} = this.#cluster;
 		const mount = daemon.overlay;
@@ -56,7 +57,7 @@ export class Writers {
 		});
 	}
 
-	/** What is read through an open gate is what was acknowledged last. */
+	/** Checks that a read returns the last acknowledged content. @throws InvariantViolation */
 	checkRead(daemon: Daemon, path: string): void {
 		const mount = daemon.overlay!;
 		const entry: Entry | undefined = mount.client.read(path);
@@ -68,7 +69,7 @@ export class Writers {
 			);
 	}
 
-	/** All files, through every open gate. Throws a Violation. */
+	/** Checks every file on every running daemon. @throws InvariantViolation */
 	checkAll(): void {
 		const running = [...this.#cluster.daemons.values()].filter(daemon => daemon.alive);
 		for (const daemon of running) for (const path of this.acknowledged.keys()) this.checkRead(daemon, path);

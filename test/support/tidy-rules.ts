@@ -1,4 +1,4 @@
-/** Rules that no linter knows, on names. Each takes one file and returns violations as sentences. */
+/** Repository rules that no linter checks. Each rule takes one file and returns a message per violation. */
 
 export interface SourceFile {
 	/** Relative to the repository, with slashes. */
@@ -8,23 +8,26 @@ export interface SourceFile {
 
 export type Rule = (file: SourceFile) => string[];
 
-/** A file in test/unit/ is named for the one that it tests, which says enough. */
+/** Requires a header comment. Files in test/unit/ are exempt, because they are named after the file they test. */
 export const missingOpening: Rule = ({path, text}) =>
 	path.startsWith('test/unit/') || /^(#![^\n]*\n)?\/\*\*/.test(text)
 		? []
-		: [`${path}: does not open with a sentence on its job (/** …)`];
+		: [`${path}: does not start with a header comment (/** ... */)`];
 
-/** Paths that only exist on somebody's machine. Where this clone lies is none: examples may name the same place. */
+/**
+ * Reports paths that exist only on a developer's machine. The location of this clone is not checked, since examples
+ * may use the same path.
+ */
 export const machinePaths: Rule = ({path, text}) =>
 	text.split('\n').flatMap((line, index) => {
 		const bad = /(?<![\w$}.…*-])\/(home|Users|work|workspace|builds)\/[\w.]+/.exec(line)?.[0];
-		return bad === undefined ? [] : [`${path}:${index + 1}: a path of one machine: ${bad}`];
+		return bad === undefined ? [] : [`${path}:${index + 1}: machine-specific path: ${bad}`];
 	});
 
 const DOCUMENTED = /`((?:src|docs|test|native-tests|examples|bench|scripts|\.ci)\/[\w./-]*)(?::\d+)?`/g;
 const MENTIONED = /\b(docs\/[\w/-]+\.md)\b/g;
 
-/** Files and folders of this repository that a text names and that do not exist. Markdown: in backticks; code: docs only. */
+/** Reports references to missing files of this repository: paths in backticks in Markdown, and documents in code. */
 export const missingPaths =
 	(exists: (path: string) => boolean): Rule =>
 	({path, text}) => {
@@ -36,7 +39,7 @@ export const missingPaths =
 const COMMENT = /\/\*[\s\S]*?\*\/|(?<!:)\/\/.*/g;
 const NAMED = /(?<![\w./…-])[\w-][\w./-]*\.(?:ts|md)\b/g;
 
-/** Code and documents that a comment names, with their folders or without, and that are nowhere in this repository. */
+/** Reports source files and documents that a comment names, with or without their folder, but that do not exist. */
 export const missingInComments =
 	(paths: readonly string[]): Rule =>
 	({path, text}) => {
@@ -49,19 +52,19 @@ export const missingInComments =
 const TYPE = /^(?:export )?(?:abstract )?(?:class|interface|type) (\w+)/gm;
 const typesOf = ({text}: SourceFile): string[] => [...text.matchAll(TYPE)].map(match => match[1]!);
 
-/** Types whose name another of `files` gives to a type, too. A search for a name is to find one thing. */
+/** Reports type names that another of `files` also declares, so that a search for a name finds one type. */
 export const sharedTypeNames = (files: readonly SourceFile[]): Rule => {
 	const all = files.flatMap(file => typesOf(file).map(name => ({name, path: file.path})));
 	return file =>
 		typesOf(file).flatMap(name =>
 			all
 				.filter(other => other.name === name && other.path !== file.path)
-				.map(other => `${file.path}: ${other.path} has a type ${name}, too`),
+				.map(other => `${file.path}: ${other.path} also declares the type ${name}`),
 		);
 };
 
-/** Each thing is imported from the file that has it. */
+/** Reports re-exports. Everything must be imported from the file that declares it. */
 export const reExports: Rule = ({path, text}) =>
 	[...text.matchAll(/^export (?:type )?(?:\*[^;]*|\{[^}]*\}) from ('[^']*')/gm)].map(
-		match => `${path}: exports what ${match[1]!} has`,
+		match => `${path}: re-exports from ${match[1]!}`,
 	);

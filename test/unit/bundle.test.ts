@@ -1,4 +1,4 @@
-/** The programs in dist/bin (scripts/bundle.sh): what lies beside them, how they start and how they end. */
+/** The bundled programs in dist/bin (scripts/bundle.sh): their companion files, startup and exit. */
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -11,7 +11,7 @@ const root = fileURLToPath(new URL('../../../', import.meta.url));
 const OWN_FILE =
 	/new URL\(['"`](?:\.\/)?([\w-]+)(?:\.js|\$\{extname\(import\.meta\.url\)\})['"`], import\.meta\.url\)/g;
 
-test('threads and processes that the programs start are beside them', t => {
+test('bundles the entry point of every thread and subprocess', t => {
 	const sources = readdirSync(join(root, 'src'), {recursive: true, encoding: 'utf8'})
 		.filter(name => name.endsWith('.ts'))
 		.map(name => readFileSync(join(root, 'src', name), 'utf8'));
@@ -27,7 +27,7 @@ test('threads and processes that the programs start are beside them', t => {
 	);
 });
 
-test('no thread takes along what looks for an optional native part', t => {
+test('no bundle contains the loader for optional native addons', t => {
 	const bin = join(root, 'dist/bin');
 	const loading = readdirSync(bin).filter(name =>
 		readFileSync(join(bin, name), 'utf8').includes('node-gyp-build'),
@@ -35,7 +35,7 @@ test('no thread takes along what looks for an optional native part', t => {
 	t.deepEqual(loading, []);
 });
 
-/** Runs a program with one flag, after `probe` has run in its process. */
+/** Runs a program with one flag, after evaluating `probe` in its process. */
 const probed = async (probe: string, program: string, flag: string) => {
 	const code = `${probe}; process.execArgv = []; require(process.argv[1]);`;
 	return execa(process.execPath, ['-e', code, join(root, 'dist/bin', program), flag], {
@@ -45,7 +45,7 @@ const probed = async (probe: string, program: string, flag: string) => {
 	});
 };
 
-test('hekafsd has a pool for all calls that may hang, and passes its size on to no program', async t => {
+test('hekafsd enlarges the libuv pool and does not pass the size on to subprocesses', async t => {
 	const probe = `process.on('exit', () => console.error(fs.readdirSync('/proc/self/task').length, process.env.UV_THREADPOOL_SIZE))`;
 	const {stderr} = await probed(probe, 'hekafsd.js', '--version');
 	const [threads, size] = stderr.split(' ');
@@ -53,7 +53,7 @@ test('hekafsd has a pool for all calls that may hang, and passes its size on to 
 	t.is(size, 'undefined');
 });
 
-test('--help and --version of hekafsd print, and end because nothing is left to do', async t => {
+test('hekafsd --help and --version exit by draining the event loop', async t => {
 	const probe = `process.once('beforeExit', () => console.error('idle'))`;
 	const help = await probed(probe, 'hekafsd.js', '--help');
 	t.regex(help.stdout, /Usage: hekafsd.*--mountpoint.*Examples:/s);
@@ -63,7 +63,7 @@ test('--help and --version of hekafsd print, and end because nothing is left to 
 });
 
 for (const program of ['hekafsd.js', 'hfs-config.js'])
-	test(`${program} ends although its exit takes too long`, async t => {
+	test(`${program} is terminated if its exit hangs`, async t => {
 		const probe = `process.on('SIGALRM', () => undefined);
 			const sleep = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30_000);
 			process.once('beforeExit', () => process.on('exit', sleep))`;

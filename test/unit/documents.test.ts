@@ -24,14 +24,14 @@ const sources = readdirSync(join(root, 'src'), {recursive: true, encoding: 'utf8
 	.map(name => read(`src/${name}`))
 	.join('\n');
 
-test('files of the state directory that documents name are those of the code', t => {
+test('every state file that the documents name exists in the code', t => {
 	const named = new Set(
 		DOCUMENTS.flatMap(path => [...read(path).matchAll(/\/var\/lib\/hekafs\/([\w.-]*\w)/g)]).map(
 			([, name]) => name!,
 		),
 	);
 	t.true(named.size > 3);
-	// `.old` is what commands in the documents put aside.
+	// Documented commands use the suffix `.old` for backups.
 	for (const name of named) t.true(sources.includes(`'${name.replace(/\.old$/, '')}'`), name);
 });
 
@@ -51,13 +51,13 @@ test('every finding of the doctor has an entry in OPERATING.md, with a cause and
 const CONFIG = configModel();
 const COMMANDS = new Map(leafCommands(CONFIG).map(([words, command]) => [words.join(' '), command]));
 
-/** Flags in the text that neither the program nor the command has. */
+/** Returns the flags in the text that are not among the known options. */
 const unknownFlags = (text: string, known: readonly OptionModel[]): string[] =>
 	[...text.matchAll(/(?<=^|[\s[(|])--[a-z][\w-]*/g)]
 		.map(([flag]) => flag)
 		.filter(flag => flag !== '--help' && !known.some(option => option.long === flag));
 
-/** What is wrong with a call of hfs_config, up to the end of the command. */
+/** Returns the unknown commands and flags in an hfs_config command line. */
 const problemsOf = (call: string): string[] => {
 	const rest = call
 		.replace(/^hfs_config\s*/, '')
@@ -74,7 +74,7 @@ const problemsOf = (call: string): string[] => {
 	);
 };
 
-/** Calls in backticks and in blocks of shell. */
+/** Extracts a program's command lines from inline code and shell blocks. */
 const callsIn = (text: string, program: string): string[] => [
 	...[...text.matchAll(new RegExp(`\`(${program}(?: [^\`\n]*)?)\``, 'g'))].map(match => match[1]!),
 	...[...text.matchAll(/```sh\n(.*?)```/gs)].flatMap(block =>
@@ -100,14 +100,14 @@ for (const path of DOCUMENTS) {
 	});
 }
 
-/** Blocks whose commands a test runs in other words, or that no test runs; any other is run as it stands. */
+/** Code blocks that are tested in another form, or not at all. Every other block is executed verbatim. */
 const RUN_OTHERWISE: Readonly<Record<string, string>> = {
 	'README.md, Two commands': 'native-tests/commands/hekafs-up.test.ts; run-tests runs this test',
 	'docs/BENCHMARKS.md, Benchmarks': 'native-tests/long/bench.test.ts',
-	'docs/BENCHMARKS.md, Many files': 'by hand: it takes minutes, and what it measures is no promise',
+	'docs/BENCHMARKS.md, Many files': 'manual: takes minutes, and its results are not a guarantee',
 	'docs/BENCHMARKS.md, What a node costs, by the number of nodes':
-		'by hand: it takes minutes, and what it measures is no promise',
-	'docs/CONFORMANCE.md, pjdfstest': 'its code is fetched from elsewhere; by hand, as the table tells',
+		'manual: takes minutes, and its results are not a guarantee',
+	'docs/CONFORMANCE.md, pjdfstest': 'manual: the suite must be downloaded, as the table describes',
 	'docs/CONTRIBUTING.md, Contributing': 'run-tests runs this test',
 	'docs/INSTALL.md, Debian package': 'native-tests/long/package.test.ts',
 	'docs/INSTALL.md, npm': 'native-tests/commands/npm-package.test.ts',
@@ -120,7 +120,7 @@ const nativeTests = readdirSync(join(root, 'native-tests'), {recursive: true, en
 test('every command of the manual is run by a test, or listed above', t => {
 	const blocks = DOCUMENTS.flatMap(path =>
 		documentedCommands(read(path))
-			// The text of a script is no command.
+			// A script listing is not a command.
 			.filter(({command}) => !command.startsWith('#!'))
 			.map(({heading}) => ({path, heading})),
 	);
@@ -134,7 +134,7 @@ test('every command of the manual is run by a test, or listed above', t => {
 	t.deepEqual([...new Set(others)].sort(), Object.keys(RUN_OTHERWISE).sort());
 });
 
-test('planted: commands and options that do not exist are found', t => {
+test('detects commands and options that do not exist', t => {
 	t.deepEqual(problemsOf('hfs_config serv'), ['no command serv']);
 	t.deepEqual(problemsOf('hfs_config serve --fund | cat --x'), ['serve has no --fund']);
 	t.deepEqual(problemsOf('hfs_config --run DIR status --watch'), []);

@@ -1,4 +1,4 @@
-/** hekafs-up's functions in scripts/, one at a time: what needs neither root nor a mount. */
+/** The shell functions of hekafs-up (scripts/) that need neither root nor a mount. */
 import {spawnSync} from 'node:child_process';
 import {
 	mkdirSync,
@@ -23,7 +23,10 @@ const makeDirectory = (t: ExecutionContext): string => {
 	return directory;
 };
 
-/** Runs bash text after the scripts were read; `$0` is the directory, which is the clone and the state, too. */
+/**
+ * Runs bash code after sourcing the scripts. `$0` is the directory, which serves as both the clone and the state
+ * directory.
+ */
 const bash = (directory: string, text: string): {code: number | null; out: string; err: string} => {
 	const read = ['install', 'machine', 'down'].map(name => `. '${SCRIPTS}${name}.sh'`).join('; ');
 	const places =
@@ -33,25 +36,25 @@ const bash = (directory: string, text: string): {code: number | null; out: strin
 	return {code: status, out: stdout, err: stderr};
 };
 
-test('--purge deletes no data while it is not known that no other config server counts on them', t => {
+test('--purge refuses unless it is certain that no other config server needs the data', t => {
 	const directory = makeDirectory(t);
 	const purge = (before = ''): ReturnType<typeof bash> =>
 		bash(directory, `${before} refuse_careless_purge; echo deleted`);
 	const remember = (brick: object | null, ...servers: readonly string[]): void =>
 		writeFileSync(join(directory, 'state.json'), JSON.stringify({brick, set: {servers}}));
-	t.is(purge().out, 'deleted\n', 'it was never part of a filesystem');
+	t.is(purge().out, 'deleted\n', 'the node was never part of a filesystem');
 	remember({}, 'h1');
 	t.is(purge().out, 'deleted\n');
 	remember(null, 'h1', 'h2', 'h3');
-	t.is(purge().out, 'deleted\n', 'it only uses the filesystem');
+	t.is(purge().out, 'deleted\n', 'the node is only a client');
 	remember({}, 'h1', 'h2', 'h3');
 	t.like(purge(), {code: 6, out: ''});
 	t.regex(purge().err, /one of 3 config servers\n {2}\S/);
-	// As with sudo, for a Node.js in somebody's home.
+	// This happens under sudo if Node.js is installed in a home directory.
 	t.like(purge('PATH=/nowhere;'), {code: 6, out: ''});
 	t.regex(purge('PATH=/nowhere;').err, /node is not in PATH.*\n {2}\S.*--force/);
 	t.is(purge('PATH=/nowhere; force=yes;').out, 'deleted\n');
-	// The one that hekafs-up has brought counts servers, too.
+	// The Node.js that hekafs-up installed is used to count the servers, too.
 	mkdirSync(join(directory, 'packaging/node-24/bin'), {recursive: true});
 	symlinkSync(process.execPath, join(directory, 'packaging/node-24/bin/node'));
 	t.regex(purge('PATH=/nowhere;').err, /one of 3 config servers/);
@@ -59,7 +62,7 @@ test('--purge deletes no data while it is not known that no other config server 
 	t.like(purge(), {code: 6, out: ''});
 });
 
-test('directories are named as the table of mounts does, and what may hang there is not looked at', t => {
+test('real_path resolves paths as the mount table does, without touching the last component', t => {
 	const directory = makeDirectory(t);
 	mkdirSync(join(directory, 'real'));
 	symlinkSync('real', join(directory, 'link'));
@@ -71,7 +74,7 @@ test('directories are named as the table of mounts does, and what may hang there
 	t.is(real('/etc'), '/etc');
 });
 
-test('--down ends the hekafsd that hekafs-up has started, and none that has taken over its directories', t => {
+test('--down stops only the hekafsd that hekafs-up started', t => {
 	const [clone, elsewhere] = [makeDirectory(t), makeDirectory(t)];
 	const down = (program: string): ReturnType<typeof bash> => {
 		mkdirSync(dirname(program), {recursive: true});
@@ -92,7 +95,7 @@ test('--down ends the hekafsd that hekafs-up has started, and none that has take
 	t.regex(refused.err, /was not started by hekafs-up\n {2}\S/);
 });
 
-test('what hekafs-up starts has all that it loads, also while npm exchanges the modules of the clone', t => {
+test('the installed program does not depend on node_modules of the clone', t => {
 	const clone = makeDirectory(t);
 	mkdirSync(join(clone, 'dist/bin'), {recursive: true});
 	writeFileSync(join(clone, 'package.json'), '{"type": "module"}');
@@ -105,13 +108,13 @@ test('what hekafs-up starts has all that it loads, also while npm exchanges the 
 	t.is(out, 'true\n', err);
 });
 
-/** Makes a file, and the directories for it. */
+/** Creates an empty file and its parent directories. */
 const put = (...path: readonly string[]): void => {
 	mkdirSync(dirname(join(...path)), {recursive: true});
 	writeFileSync(join(...path), '');
 };
 
-test('--purge deletes what FORMATS.md names, and nothing else in these directories', t => {
+test('--purge deletes the files that FORMATS.md lists, and no others', t => {
 	const directory = makeDirectory(t);
 	const formats = readFileSync(join(SCRIPTS, '../docs/FORMATS.md'), 'utf8');
 	const [, table] = /^In `--state`.*?\n((?:\n?\|.*\n)+)/m.exec(formats)!;
@@ -129,12 +132,12 @@ test('--purge deletes what FORMATS.md names, and nothing else in these directori
 	t.deepEqual(readdirSync(join(directory, 'log')).sort(), ['mail.log', 'syslog']);
 });
 
-test('hekafsd gets a directory that is empty or was its own, not one with files of others', t => {
+test('accepts only a directory that is empty or already belongs to hekafsd', t => {
 	const directory = makeDirectory(t);
 	const mayTake = (): boolean => bash(directory, 'may_take "$state"').code === 0;
 	t.true(bash(directory, 'may_take "$state/absent"').code === 0);
 	t.true(mayTake());
-	// A disk that the admin has mounted there for the bricks.
+	// A disk that the admin mounted for the bricks.
 	put(directory, 'bricks/lost+found/file');
 	t.true(mayTake());
 	put(directory, 'bricks/volume/file');
@@ -143,7 +146,7 @@ test('hekafsd gets a directory that is empty or was its own, not one with files 
 	t.true(mayTake());
 });
 
-test('--down with another --run directory than hekafsd got deletes nothing there', t => {
+test('--down deletes nothing if --run differs from that of the running hekafsd', t => {
 	const directory = makeDirectory(t);
 	put(directory, 'theirs/file');
 	const {code, err} = bash(directory, 'is_root() { :; }; note "hekafsd $run"; run=$0/theirs; down');

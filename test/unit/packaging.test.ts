@@ -1,4 +1,4 @@
-/** The scripts of the Debian package, with all that they name moved below a directory. */
+/** The maintainer scripts of the Debian package, with their paths redirected to a scratch directory. */
 import {spawn, spawnSync} from 'node:child_process';
 import {once} from 'node:events';
 import {
@@ -30,7 +30,7 @@ const runScript = (root: string, name: string, argument: string): string => {
 	return spawnSync('sh', ['-c', text, name, argument], {encoding: 'utf8'}).stderr;
 };
 
-/** Starts a program and waits until it has said something. @returns how it ended */
+/** Starts a program and waits for its first output. @returns The process and a promise of its exit. */
 const start = async (t: ExecutionContext, command: string, ...args: readonly string[]) => {
 	const child = spawn(command, args, {stdio: ['pipe', 'pipe', 'inherit']});
 	t.teardown(() => child.kill('SIGKILL'));
@@ -39,7 +39,7 @@ const start = async (t: ExecutionContext, command: string, ...args: readonly str
 	return {child, ended};
 };
 
-test('a removal ends the brick that a killed hekafsd has left, but none of a hekafsd that runs', async t => {
+test('removal stops an orphaned brick, but not the brick of a running hekafsd', async t => {
 	const root = makeRoot(t);
 	const lock = join(root, 'run/hekafs/hekafsd.pid');
 	writeFileSync(lock, '');
@@ -50,17 +50,17 @@ test('a removal ends the brick that a killed hekafsd has left, but none of a hek
 	const other = await start(t, program, '-p', join(root, 'run/gluster/brick.pid'));
 	const daemon = await start(t, 'flock', lock, 'sh', '-c', 'echo runs; read -r line');
 	runScript(root, 'prerm', 'remove');
-	// Both would have got the signal by now, and would not read to the end.
+	// A signalled process would have exited by now instead of reading to the end.
 	daemon.child.stdin.end();
 	await daemon.ended;
 	t.is(brick.child.signalCode, null);
 	runScript(root, 'prerm', 'remove');
 	t.deepEqual(await brick.ended, [null, 'SIGTERM']);
 	other.child.stdin.end();
-	t.deepEqual(await other.ended, [1, null], 'it is not ours');
+	t.deepEqual(await other.ended, [1, null], 'an unrelated brick is left running');
 });
 
-test('a purge deletes nothing on which a hekafsd of another installation runs', async t => {
+test("purge keeps the directories that another installation's hekafsd uses", async t => {
 	const root = makeRoot(t);
 	const state = join(root, 'var/lib/hekafs');
 	writeFileSync(join(state, 'hekafsd.pid'), '');
@@ -77,11 +77,11 @@ test('a purge deletes nothing on which a hekafsd of another installation runs', 
 	);
 });
 
-test('an installation beside a hekafsd that runs says how to hand over', async t => {
+test('installation explains the handover if another hekafsd is running', async t => {
 	const root = makeRoot(t);
 	const lock = join(root, 'run/hekafs/hekafsd.pid');
 	writeFileSync(lock, '4711\n');
-	t.notRegex(runScript(root, 'postinst', 'configure'), /another installation/, 'nobody runs');
+	t.notRegex(runScript(root, 'postinst', 'configure'), /another installation/, 'no hekafsd is running');
 	mkdirSync(join(root, 'etc/systemd/system'), {recursive: true});
 	const unit = join(root, 'etc/systemd/system/hekafsd.service');
 	writeFileSync(unit, 'ExecStart=/usr/local/lib/node_modules/hekafs/dist/bin/hekafsd.js\n');

@@ -1,4 +1,7 @@
-/** What no linter checks: that each file says what it is for, that texts name only what exists, and that a name means one type. Each rule is tried on a planted violation. */
+/**
+ * Repository rules that no linter checks: file headers, references to existing files, and unique type names. Each rule
+ * is also tested against a planted violation.
+ */
 import {existsSync, readdirSync, readFileSync} from 'node:fs';
 import {join, relative} from 'node:path';
 import {fileURLToPath} from 'node:url';
@@ -34,7 +37,7 @@ const texts = [
 const documents = texts.filter(({path}) => path.endsWith('.md') || path.startsWith('src/'));
 const product = sources.filter(({path}) => path.startsWith('src/'));
 
-test('there is something to check', t => {
+test('finds the source files', t => {
 	for (const path of [
 		'src/errors.ts',
 		'src/daemon/hekafsd.ts',
@@ -48,14 +51,14 @@ test('there is something to check', t => {
 });
 
 const RULES: ReadonlyArray<readonly [string, Rule, readonly SourceFile[]]> = [
-	['each file opens with a sentence on its job', missingOpening, sources],
-	['no two types of the product have the same name', sharedTypeNames(product), product],
-	['no file exports what another has', reExports, sources],
-	['no text names a path of one machine', machinePaths, texts],
+	['every file starts with a header comment', missingOpening, sources],
+	['type names in src/ are unique', sharedTypeNames(product), product],
+	['no file re-exports an import', reExports, sources],
+	['no file contains a machine-specific path', machinePaths, texts],
 	[
 		'files that comments name exist',
 		missingInComments(texts.map(({path}) => path)),
-		// The samples below hold comments.
+		// The samples below contain comments.
 		sources.filter(({path}) => path !== 'test/unit/tidy.test.ts'),
 	],
 	['files that the docs name exist', missingPaths(path => existsSync(join(root, path))), documents],
@@ -66,33 +69,33 @@ for (const [title, rule, files] of RULES) {
 	});
 }
 
-// Samples that hold what the rules look for are put together, so that the rules do not find them here.
-const home = ['', 'home', 'somebody', 'clone'].join('/');
+// Offending samples are assembled at run time, so that the rules do not match this file.
+const home = ['', 'home', 'alice', 'clone'].join('/');
 const PLANTED: ReadonlyArray<readonly [string, Rule, string, string]> = [
-	['an opening that is missing', missingOpening, 'src/heal/a.ts', "import {b} from './b.ts';"],
-	['a name that is taken', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
-	['an export of an import', reExports, 'src/heal/a.ts', "export {b} from './b.ts';"],
+	['a missing header', missingOpening, 'src/heal/a.ts', "import {b} from './b.ts';"],
+	['a duplicate type name', sharedTypeNames(product), 'src/heal/a.ts', 'interface Entry {}'],
+	['a re-export', reExports, 'src/heal/a.ts', "export {b} from './b.ts';"],
 	['a home directory', machinePaths, 'docs/a.md', `cd ${home}`],
-	['a file that is gone', missingPaths(() => false), 'docs/a.md', 'see `src/heal/gone.ts:12`'],
+	['a missing file in a document', missingPaths(() => false), 'docs/a.md', 'see `src/heal/gone.ts:12`'],
 	[
-		'a file that a comment names',
+		'a missing file in a comment',
 		missingInComments(['src/a.ts']),
 		'src/heal/a.ts',
 		'// As b.ts does, and a.ts.',
 	],
-	['a page that is gone', missingPaths(() => false), 'src/heal/a.ts', '/** See docs/GONE.md. */'],
+	['a missing document in a comment', missingPaths(() => false), 'src/heal/a.ts', '/** See docs/GONE.md. */'],
 ];
 for (const [title, rule, path, text] of PLANTED) {
-	test(`planted: ${title}`, t => {
+	test(`detects ${title}`, t => {
 		t.is(rule({path, text}).length, 1);
 	});
 }
 
 const CLEAN: ReadonlyArray<readonly [string, Rule, string, string]> = [
-	['an opening after the interpreter', missingOpening, 'src/main/a.ts', '#!/usr/bin/env node\n/** Ends. */'],
+	['a header after the shebang', missingOpening, 'src/main/a.ts', '#!/usr/bin/env node\n/** Ends. */'],
 	['a path in a variable', machinePaths, 'scripts/a.sh', 'mkdir "$directory/work/upper"'],
 	[
-		'a comment names files that exist',
+		'a comment that names existing files',
 		missingInComments(['src/heal/b.ts', 'README.md']),
 		'src/heal/a.ts',
 		"/** As heal/b.ts\n * and README.md */ const a = 'c.ts';",
@@ -100,7 +103,7 @@ const CLEAN: ReadonlyArray<readonly [string, Rule, string, string]> = [
 	['a file that exists', missingPaths(path => path === 'src/heal'), 'docs/a.md', 'see `src/heal/`'],
 ];
 for (const [title, rule, path, text] of CLEAN) {
-	test(`clean: ${title}`, t => {
+	test(`accepts ${title}`, t => {
 		t.deepEqual(rule({path, text}), []);
 	});
 }

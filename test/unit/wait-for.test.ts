@@ -1,9 +1,9 @@
-/** How native tests wait. */
+/** The polling helper of the native tests. */
 import {setTimeout as delay} from 'node:timers/promises';
 import test from 'ava';
 import {waitFor} from '../../native-tests/support/wait-for.ts';
 
-test('a look that takes long is not followed by a pause that is longer still', async t => {
+test('caps the pause after a slow poll', async t => {
 	let endedMs = 0;
 	const pauseMs = await waitFor(
 		async () => {
@@ -12,7 +12,7 @@ test('a look that takes long is not followed by a pause that is longer still', a
 			endedMs = performance.now();
 			return false;
 		},
-		{what: 'the second look'},
+		{what: 'the second poll'},
 	);
 	t.true(pauseMs < 4000, `${pauseMs} ms`);
 });

@@ -15,7 +15,7 @@ import {
 } from '../../../bench/summary.ts';
 import {addOptions, addTranslators, answerLater, stackTranslators} from '../../../bench/volfile-variants.ts';
 
-/** Every operation of each row at one rate, in rounds of which each is twice as fast as the one before. */
+/** Builds samples with one rate per row. Each round is twice as fast as the previous one. */
 const samplesOf = (rates: Readonly<Record<string, number>>): Sample[] =>
 	[1, 2, 3].flatMap(round =>
 		Object.entries(rates).flatMap(([row, rate]) =>
@@ -28,32 +28,32 @@ const samplesOf = (rates: Readonly<Record<string, number>>): Sample[] =>
 		),
 	);
 
-test('medians of odd and even counts; none of nothing', t => {
+test('computes the median of odd and even counts, and throws for an empty list', t => {
 	t.is(median([3, 1, 2]), 2);
 	t.is(median([4, 1, 2, 3]), 2.5);
 	t.throws(() => median([]), {instanceOf: RangeError});
 });
 
-test('the geometric mean of ratios', t => t.true(Math.abs(geometricMean([4, 0.25, 8]) - 2) < 1e-9));
+test('computes the geometric mean of ratios', t => t.true(Math.abs(geometricMean([4, 0.25, 8]) - 2) < 1e-9));
 
-test('ratios compare what was measured in the same round', t => {
+test('ratios compare samples of the same round', t => {
 	const samples = samplesOf({a: 30, b: 10});
 	const found = ratio(samples, ['a', 'b'], 'create', 8);
 	t.deepEqual([found.min, found.median, found.max].map(Math.round), [3, 3, 3]);
 	t.is(Math.round(overallRatio(samples, ['a', 'b']) * 1000), 3000);
 });
 
-test('tables have a line for each operation', t => {
+test('tables have one line per operation', t => {
 	const samples = samplesOf({a: 30, b: 10});
 	t.is(ratiosTable(samples, [['a', 'b']]).split('\n').length, 2 + OPERATIONS.length * CLIENTS.length + 1);
 	t.is(figuresTable(samples, 1).split('\n').length, 2 + OPERATIONS.length);
 	const latencies = latencyTable(samples).split('\n');
 	t.is(latencies.length, 2 + OPERATIONS.length);
-	// The second of three rounds has the median rate: 4 times 30 and 10 a second.
+	// The second of three rounds has the median rate: 4 times 30 and 4 times 10 per second.
 	t.true(latencies.slice(2).every(line => line.endsWith(' | 8,333 | 25,000 |')));
 });
 
-test('bars are met or not by what was measured', t => {
+test('evaluates performance targets against the samples', t => {
 	const rows = {
 		'overlay, 1 s': 30,
 		'bindfs, 1 s': 30,
@@ -82,7 +82,7 @@ volume top
 end-volume
 `;
 
-test('translators go between the topmost one and what it stood on', t => {
+test('inserts translators directly below the top one', t => {
 	const text = addTranslators(VOLFILE, [
 		['a', 'performance/a'],
 		['b', 'performance/b', {x: 'on'}],
@@ -93,13 +93,13 @@ test('translators go between the topmost one and what it stood on', t => {
 	t.throws(() => addTranslators('volume other\nend-volume\n', []));
 });
 
-test('a brick answers later above everything that it does', t => {
+test('inserts the delay above all other translators of a brick', t => {
 	const text = answerLater(VOLFILE, 3);
 	t.regex(text, /volume later\n.*\n.*\n {4}option delay-duration 3000\n {4}subvolumes utime\n/);
 	t.regex(text, /volume waiting\n[^]*? {4}subvolumes later\n[^]*volume top\n.*\n {4}subvolumes waiting\n/);
 });
 
-test('translators change places, and what was above them stays there', t => {
+test('reorders translators and leaves those above them in place', t => {
 	const text = VOLFILE.replace(
 		'volume utime',
 		'volume base\n    type storage/posix\nend-volume\n\nvolume utime',
@@ -120,6 +120,6 @@ test('translators change places, and what was above them stays there', t => {
 	t.throws(() => stackTranslators(text, ['missing']));
 });
 
-test('options go to each translator of the type', t => {
+test('adds options to every translator of a type', t => {
 	t.regex(addOptions(VOLFILE, 'features/utime', {noatime: 'on'}), /utime\n {4}option noatime on\n/);
 });
