@@ -34,19 +34,21 @@ const tabStops = async (page: Page): Promise<string[]> => {
 	return stops;
 };
 
-nativeTest(
-	NEEDS,
-	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external',
-	async t => {
-		await using cluster = await Cluster.serving(1);
-		const h1 = cluster.host(1);
-		await using browser = await Chromium.start(h1.namespaces.enterNetwork);
-		const url = `http://${h1.address}:8080/`;
-		const {page, problems, requests} = await browser.open(url, 1280);
-		t.is(await page.title(), 'Healthy · h1 · HekaFS');
-		await until(page, '#live', /^Live$/);
-		t.regex(await page.locator('#servers tbody').innerText(), /h1 \(this node\).*up.*there/s);
-		t.deepEqual(await tabStops(page), ['State as JSON', 'Figures for Prometheus']);
+nativeTest(NEEDS,
+	'the status page shows live state, fits 400 px, works by keyboard and loads nothing external', async t => {
+	await using cluster = await Cluster.serving(1);
+	const h1 = cluster.host(1);
+	await using browser = await Chromium.start(h1.namespaces.enterNetwork);
+	const url = `http://${h1.address}:8080/`;
+	const {page, problems, requests} = await browser.open(url, 1280);
+	t.is(await page.title(), 'h1: healthy · HekaFS');
+	await until(page, '#live', /^Live$/);
+	t.deepEqual(await page.locator('#status dt').allInnerTexts(), ['Health', 'Quorum', 'Mount', 'Heals']);
+	t.regex(await page.locator('#summary').innerText(),
+		/1 of 1 server up, 1 needed.*\/etc\/hekafs, epoch 1.*none pending/s,
+	);
+	t.regex(await page.locator('#nodes tbody').innerText(), /^h1 \(local\).*server\s+up\s+\d+\.\d+/s);
+	t.deepEqual(await tabStops(page), ['Status as JSON', 'Prometheus metrics']);
 
 		const narrow = await browser.open(url, 400);
 		const width = await narrow.page.evaluate<number>('document.documentElement.scrollWidth');
@@ -61,37 +63,36 @@ nativeTest(
 		t.regex(await h1.run(['node', '-e', ask]), /secret-name/);
 
 		// Removes a marker through a manual mount, then restores it.
-		await h1.shell(
-			'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
-			[hfsConfigPath],
-		);
-		await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
-			what: 'the printed volfile mounts the filesystem',
-		});
-		const {uuid} = (await statusOf(h1)).node;
-		await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
-		await untilSentinel(h1, 'writable', false);
-		let before = performance.now();
-		await until(page, '#verdict h2', 'Writes are refused');
-		t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
-		await until(page, '#reasons', /marker-missing/);
-		t.regex(await page.locator('#servers tbody').innerText(), /missing/);
-		t.is(await page.title(), 'Writes are refused · h1 · HekaFS');
-		await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
-		await untilSentinel(h1, 'healthy', true);
-		before = performance.now();
-		await until(page, '#verdict h2', 'Healthy');
-		t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+	await h1.shell(
+		'node "$1" volfile > /run/by-hand.vol && mkdir -p /mnt/m && glusterfs -f /run/by-hand.vol -l /run/by-hand.log /mnt/m',
+		[hfsConfigPath],
+	);
+	await waitFor(async () => (await h1.exec(['stat', '/mnt/m/.hekafs/set'])).exitCode === 0, {
+		what: 'the printed volfile mounts the filesystem',
+	});
+	const {uuid} = (await statusOf(h1)).node;
+	await h1.shell(`mv /mnt/m/.hekafs/markers/${uuid} /run/marker`);
+	await untilSentinel(h1, 'writable', false);
+	let before = performance.now();
+	await until(page, '#health', 'refusing writes');
+	t.log(`the verdict changes on the page ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
+	await until(page, '#reasons', /marker-missing/);
+	t.regex(await page.locator('#nodes tbody').innerText(), /marker missing/);
+	t.is(await page.title(), 'h1: refusing writes · HekaFS');
+	await h1.shell(`cat /run/marker > /mnt/m/.hekafs/markers/${uuid}; umount -l /mnt/m`);
+	await untilSentinel(h1, 'healthy', true);
+	before = performance.now();
+	await until(page, '#health', 'healthy');
+	t.log(`and back ${(performance.now() - before).toFixed(0)} ms after the sentinel`);
 
 		t.deepEqual(problems, []);
 		t.deepEqual(new Set(requests), new Set([url, `${url}v1/events`]));
 
 		// The page reports that hekafsd has stopped, and reconnects when it is back.
-		const daemon = cluster.daemon(h1);
-		daemon.signal('SIGTERM');
-		await until(page, '#live', /^No answer from hekafsd/);
-		await waitFor(() => !daemon.running(), {what: 'hekafsd has exited'});
-		await cluster.start(h1);
-		await until(page, '#live', /^Live$/);
-	},
-);
+	const daemon = cluster.daemon(h1);
+	daemon.signal('SIGTERM');
+	await until(page, '#live', /^Connection to hekafsd lost/);
+	await waitFor(() => !daemon.running(), {what: 'hekafsd has exited'});
+	await cluster.start(h1);
+	await until(page, '#live', /^Live$/);
+},);

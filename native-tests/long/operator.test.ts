@@ -76,7 +76,7 @@ nativeTest(
 		t.regex(await firstHost.run(['ls', '/var/lib/hekafs/retired']), /\S/);
 		// With `--no-wait`, serve prints how to watch the progress.
 		await waitFor(
-			async () => /watch it with: hfs_config status/.test(await config(firstHost, 'serve', '--no-wait')),
+			async () => /Run hfs_config status until/.test(await config(firstHost, 'serve', '--no-wait')),
 			{
 				intervalMs: 1000,
 				what: 'the retired node serves again',

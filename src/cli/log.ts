@@ -29,6 +29,7 @@ const lineSchema = z.object({
 	bytes: z.number().optional(),
 	name: z.string().optional(),
 	fingerprint: z.string().optional(),
+	validator: z.string().optional(),
 });
 
 /**
@@ -90,6 +91,7 @@ export const logText = (json: string, nodeName: (uuid: string) => string): strin
 		return `${begin} -- ${l.operation ?? '?'} ${l.name ?? '?'}, key ${l.fingerprint?.slice(0, 16) ?? '?'}`;
 	const who = `${l.uid === undefined ? '?' : formatUser(l.uid)} ${l.command === '' ? '?' : (l.command ?? '?')}[${l.pid ?? 0}]`;
 	const where = `${path ?? '(no name)'}${to === undefined ? '' : ` -> ${to}`}`;
+	if (l.validator !== undefined) return `${begin} ${who} write ${where} rejected by ${l.validator}`;
 	const writes = l.writes !== undefined && l.writes > 1 ? ` in ${l.writes} writes` : '';
 	const size = l.bytes === undefined ? '' : ` (${formatSize(l.bytes)}${writes})`;
 	return `${begin} ${who} ${l.operation ?? kind} ${where}${size}${result === 'ok' ? '' : ` ${result ?? ''}`}`;

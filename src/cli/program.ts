@@ -26,6 +26,7 @@ import {addPlan, addVolfile} from './show.ts';
 import {addStatus} from './status.ts';
 import {addSupportBundle} from './support-bundle.ts';
 import {type Terminal} from './terminal.ts';
+import {addValidate} from './validate.ts';
 
 const registerVersion: AddCommand = (program, context) => {
 	program
@@ -59,6 +60,7 @@ const COMMANDS: readonly AddCommand[] = [
 	addReload,
 	addVolfile,
 	addPlugins,
+	addValidate,
 	addLocks,
 	addLog,
 	addHistory,

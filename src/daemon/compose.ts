@@ -324,6 +324,7 @@ const build = (
 		mountpoint,
 		renewal,
 		memberLog: memberLogOf(keys),
+		plugins,
 	});
 	const trust = new Trust({node, keys, discovery, peers: client, loop, changes, backend, run: config.run});
 	const guards: Pick<Parts, 'brickAges' | 'deadChanges' | 'fullDisk'> = {

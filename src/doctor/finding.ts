@@ -126,6 +126,11 @@ export const CATALOGUE = {
 		'this combination of GlusterFS versions has not been tested',
 	),
 	'hekafs-differs': entry('versions', 'warning', 'the server set must not be changed while versions differ'),
+	'validators-differ': entry(
+		'versions',
+		'warning',
+		'content that one node rejects can be written through another',
+	),
 	'no-trusted-xattrs': entry(
 		'xattr',
 		'problem',

@@ -158,6 +158,8 @@ export interface JournalRecord {
 	 * gone, or has other links.
 	 */
 	readonly after: FileState | null;
+	/** Present only if a validator rejected the content of a `write`: the validator's file name. `errno` is EINVAL. */
+	readonly validator?: string;
 }
 
 /** The first frame of a segment. */
@@ -183,6 +185,8 @@ const JOURNAL_FORMAT = 1;
 const HEADER = 1;
 const SEEN = 2;
 const RECORD = 3;
+/** Position of `validator` in a record. Version 0.2 neither writes nor reads it. */
+const VALIDATOR_INDEX = 13;
 
 // No shared msgpack structures, so that each record can be decoded on its own.
 const packr = new Packr({useRecords: false, moreTypes: false});
@@ -212,6 +216,7 @@ export const encodeRecord = (r: JournalRecord): Buffer => {
 		r.writes,
 		r.bytes,
 		after && [after.ino, after.size, after.mtimeSec, after.mtimeNsec, after.mode, after.uid, after.gid],
+		...(r.validator === undefined ? [] : [r.validator]),
 	]);
 };
 
@@ -258,6 +263,8 @@ const readRecord = (values: readonly unknown[]): SegmentItem => {
 	// Avoid object spread: it costs more than the rest of this function, and busy nodes decode thousands of records per
 	// second.
 	const record = {counter, timeMs, operation, path, to, uid, pid, command, errno, writes, bytes, after};
+	if (typeof values[VALIDATOR_INDEX] === 'string')
+		Object.assign(record, {validator: values[VALIDATOR_INDEX]});
 	return {kind: 'record', record: record as JournalRecord};
 };
 
