@@ -130,12 +130,6 @@ export class DiscoveryLoop {
 		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
 	}
 
-	/** Lists the last successful poll of each peer. */
-	listContacts(): readonly PeerContact[] {
-		const nowMs = performance.now();
-		return [...this.#lastContacts].map(([uuid, {version, atMs}]) => ({uuid, version, ageMs: nowMs - atMs}));
-	}
-
 	/** Stops polling and aborts the requests in flight. */
 	stop(): void {
 		this.#callOff();

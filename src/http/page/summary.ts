@@ -1,4 +1,4 @@
-/** Condenses a status report into the summary lines and node rows of the status layout, independent of HTML. */
+/** Condenses a status report into the summary lines and node rows of the status page and of `hfs_config status`. */
 import {isIP} from 'node:net';
 import {type Member, type StatusReport} from '../../membership/report.ts';
 import {hasQuorum} from '../../membership/server-set.ts';
@@ -86,18 +86,16 @@ export const listStatusNodes = ({node, servers, members, brick, reasons}: Status
 		const name = displayName(uuid, [address, ...aliases]);
 		return {uuid, name, address, role: 'server', state: up ? 'up' : 'down'};
 	});
-	const localState: StatusNode['state'] = reasons.some(({code}) => code === 'not-joined') ? 'not-joined' : 'up';
-	const otherRows = [
-		{...local, state: localState},
-		...members.map(member => ({
-			uuid: member.uuid,
-			name: displayName(member.uuid, member.addresses),
-			address: member.addresses[0],
-			state: clientState(member),
-		})),
-	]
+	const hasJoined = !reasons.some(({code}) => code === 'not-joined');
+	const peerRows = members.map((member): StatusNode => {
+		// A node outside the cluster trusts no peer, so it knows nothing about their roles or states.
+		const state = hasJoined ? clientState(member) : 'unknown';
+		const role = hasJoined && state !== 'not-joined' ? 'client' : '-';
+		return {uuid: member.uuid, name: displayName(member.uuid, member.addresses), address: member.addresses[0], role, state};
+	});
+	const localRow: StatusNode = {...local, role: hasJoined ? 'client' : '-', state: hasJoined ? 'up' : 'not-joined'};
+	const otherRows = [localRow, ...peerRows]
 		.filter(({uuid}) => !servers.some(server => server.uuid === uuid))
-		.map((row): StatusNode => ({...row, role: row.state === 'not-joined' ? '-' : 'client'}))
 		.toSorted((a, b) => a.name.localeCompare(b.name, 'en', {numeric: true}));
 	return [...serverRows, ...otherRows];
 };

@@ -6,7 +6,7 @@ import test from 'ava';
 import {execa} from 'execa';
 import {EXIT} from '../../../src/errors.ts';
 import {VALIDATE_MAX_BYTES, type ValidateRequest} from '../../../src/http/control.ts';
-import {CONTENT_MAX_BYTES} from '../../../src/overlay/validation/staged-file.ts';
+import {CONTENT_MAX_BYTES} from '../../../src/overlay/tables/staged-file.ts';
 import {type DryRunResult} from '../../../src/plugins/validators.ts';
 import {type HttpNode, NODE_A, recordingControl, REPORT, startNode} from '../../support/http-node.ts';
 
